@@ -377,6 +377,14 @@ groups:
             Check the node's disk and the load on its host.
           runbook_url: http://127.0.0.1:9870/findings#kernel-stalled
 
+      - alert: ControlPlaneAddressTaken
+        expr: defib:incident{root="address-taken"}
+        annotations:
+          summary: '{{ $labels.cluster }}: another machine answers at the address of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          description: |-
+            Find out which other machine has the address ADDRESS, and remove it from that machine's network configuration. If none has, issue NODE a certificate of its own. Do not accept a new SSH host key for NODE.
+          runbook_url: http://127.0.0.1:9870/findings#address-taken
+
       - alert: ControlPlaneNetworkCardHangs
         expr: defib:incident{root="network-card-hangs"}
         annotations:
@@ -634,6 +642,14 @@ groups:
             Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
+
+      - alert: ControlPlaneEtcdConnectionsFailing
+        expr: defib:incident{root="etcd-connections-failing"}
+        annotations:
+          summary: '{{ $labels.cluster }}: new connections to etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
+          description: |-
+            Check the firewall rules and connection limits on NODE and on the path from defib's host, and the server's listen address and open files. Restart nothing until then: a restarted program could not connect again.
+          runbook_url: http://127.0.0.1:9870/findings#etcd-connections-failing
 
       - alert: ControlPlaneEtcdMembersDisagree
         expr: defib:incident{root="etcd-members-disagree"}
@@ -967,6 +983,19 @@ groups:
             If a proxy is in front of the API server, check the proxy and its backends.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-refuses
 
+      - alert: ControlPlaneApiserverConnectionsFailing
+        expr: defib:incident{root="apiserver-connections-failing"}
+        annotations:
+          summary: '{{ $labels.cluster }}: new connections to the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
+          description: |-
+            On Talos:
+            Check the firewall rules and connection limits on NODE and on the path from defib's host, and the server's listen address and open files. Restart nothing until then: a restarted program could not connect again.
+            Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
+            On kubeadm:
+            Check the firewall rules and connection limits on NODE and on the path from defib's host, and the server's listen address and open files. Restart nothing until then: a restarted program could not connect again.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
+          runbook_url: http://127.0.0.1:9870/findings#apiserver-connections-failing
+
       - alert: ControlPlaneServiceAccountKeysDiffer
         expr: defib:incident{root="service-account-keys-differ"}
         annotations:
@@ -1025,6 +1054,30 @@ groups:
             On kubeadm:
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-requests-failing
+
+      - alert: ControlPlaneTokensRejected
+        expr: defib:incident{root="tokens-rejected"}
+        annotations:
+          summary: '{{ $labels.cluster }}: service account tokens do not work on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          description: |-
+            On Talos:
+            Revert the cluster endpoint or the service account key in the machine configuration of NODE, or accept the earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock.
+            On kubeadm:
+            Make the API server on NODE accept the earlier issuer, audience and key again. `--service-account-issuer` and `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens fail, check those flags, the signing key and the node's clock.
+          runbook_url: http://127.0.0.1:9870/findings#tokens-rejected
+
+      - alert: ControlPlaneWritesFailing
+        expr: defib:incident{root="writes-failing"}
+        annotations:
+          summary: '{{ $labels.cluster }}: writes through the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
+          description: |-
+            On Talos:
+            Correct the policy, quota, role or flag that the error names, or revert the change that preceded it.
+            Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
+            On kubeadm:
+            Correct the policy, quota, role or flag that the error names, or revert the change that preceded it.
+            Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
+          runbook_url: http://127.0.0.1:9870/findings#writes-failing
 
       - alert: ControlPlaneNodeLeasesStopped
         expr: defib:incident{root="node-leases-stopped"}
@@ -1106,6 +1159,27 @@ groups:
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`. If the container is running but hangs, stop it, and the kubelet starts a new one.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
 
+      - alert: ControlPlaneControllerManagerDenied
+        expr: defib:incident{root="controller-manager-denied"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API servers deny requests of kube-controller-manager'
+          description: |-
+            Restore the RBAC role or ClusterRoleBinding for the user that the error names. For "Unauthorized", correct the controller manager's credential. To see which default bindings exist, list them: `kubectl get clusterrolebindings -l kubernetes.io/bootstrapping=rbac-defaults`.
+          runbook_url: http://127.0.0.1:9870/findings#controller-manager-denied
+
+      - alert: ControlPlanePodsNotCreated
+        expr: defib:incident{root="pods-not-created"}
+        annotations:
+          summary: '{{ $labels.cluster }}: kube-controller-manager does not create pods'
+          description: |-
+            On Talos:
+            Check the controller manager's `--controllers` flag, its kubeconfig, its rate limits and its RBAC roles. To see which instance is active, run: `kubectl -n kube-system get lease kube-controller-manager`.
+            Find the kube-controller-manager container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            On kubeadm:
+            Check the controller manager's `--controllers` flag, its kubeconfig, its rate limits and its RBAC roles. To see which instance is active, run: `kubectl -n kube-system get lease kube-controller-manager`.
+            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$' --label io.kubernetes.pod.namespace=kube-system)`.
+          runbook_url: http://127.0.0.1:9870/findings#pods-not-created
+
       - alert: ControlPlaneSchedulerCrashLooping
         expr: defib:incident{root="scheduler-crash-looping"}
         annotations:
@@ -1131,6 +1205,27 @@ groups:
             If there is no container or the logs show no cause, check that the kubelet and containerd are running: `systemctl is-active kubelet containerd`. Then check their logs: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
             If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`. If the container is running but hangs, stop it, and the kubelet starts a new one.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
+
+      - alert: ControlPlaneSchedulerDenied
+        expr: defib:incident{root="scheduler-denied"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API servers deny requests of kube-scheduler'
+          description: |-
+            Restore the RBAC ClusterRole and ClusterRoleBinding `system:kube-scheduler`. For "Unauthorized", correct the scheduler's credential. To see what the scheduler may do, run: `kubectl auth can-i --list --as system:kube-scheduler`.
+          runbook_url: http://127.0.0.1:9870/findings#scheduler-denied
+
+      - alert: ControlPlanePodsNotScheduled
+        expr: defib:incident{root="pods-not-scheduled"}
+        annotations:
+          summary: '{{ $labels.cluster }}: kube-scheduler does not handle new pods'
+          description: |-
+            On Talos:
+            Check the scheduler's profiles and extenders, its kubeconfig, its rate limits and its RBAC role. To see which instance is active, run: `kubectl -n kube-system get lease kube-scheduler`.
+            Find the kube-scheduler container ID: `talosctl -n ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            On kubeadm:
+            Check the scheduler's profiles and extenders, its kubeconfig, its rate limits and its RBAC role. To see which instance is active, run: `kubectl -n kube-system get lease kube-scheduler`.
+            On each control plane node, as root, look for exited containers: `crictl ps -a --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system`. Then check the logs: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$' --label io.kubernetes.pod.namespace=kube-system)`.
+          runbook_url: http://127.0.0.1:9870/findings#pods-not-scheduled
 
       - alert: ControlPlaneVipSplit
         expr: defib:incident{root="vip-split"}

@@ -13,7 +13,8 @@ use crate::commands::PROMPT;
 use crate::conditions::Conditions;
 use crate::parse;
 
-const FILES: [(&str, &str); 11] = [
+const FILES: [(&str, &str); 12] = [
+    ("jobs.yaml", include_str!("catalog/jobs.yaml")),
     ("function.yaml", include_str!("catalog/function.yaml")),
     ("general.yaml", include_str!("catalog/general.yaml")),
     ("defib.yaml", include_str!("catalog/defib.yaml")),

@@ -1,9 +1,10 @@
 //! Obtains defib's own Kubernetes credential with an operator's kubeconfig: RBAC objects, and a client certificate from
 //! the CertificateSigningRequest API.
 //!
-//! Only `defib init` and `defib credentials` use this module. The daemon never writes to the Kubernetes API.
+//! Only `defib init` and `defib credentials` use this module. The daemon creates no object.
 
 pub mod cluster_identity;
+pub mod job_objects;
 pub mod rbac;
 pub mod signing_request;
 pub mod verification;

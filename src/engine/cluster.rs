@@ -25,6 +25,7 @@ mod finding_table;
 mod first_look;
 mod follow_up_probes;
 mod incident_updates;
+mod job_status;
 mod journal_outbox;
 mod leadership_transfer;
 mod node_metrics;
@@ -416,7 +417,7 @@ impl ClusterEngine {
             now.monotonic,
         ));
         output.probes_to_send.extend(probe_bursts.due_expired_certificate_probes(store, now));
-        self.request_follow_up_probes(&mut output, now.monotonic);
+        self.request_follow_up_probes(&mut output, now);
         // A different timestamp alone is not a status change.
         self.status.evaluated_at = status.evaluated_at;
         output.has_status_changed = status != self.status;

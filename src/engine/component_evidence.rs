@@ -1,7 +1,7 @@
 //! Evidence for operators: the logs of the failing components, what differs on the failing node, and what has changed.
 //!
-//! The reports are kept outside the observation store, so they cannot open a finding or start an action. Only a
-//! rejected setting reaches the store, where it blocks a restart.
+//! The reports are kept outside the observation store, so they cannot start an action. Only a rejected setting
+//! reaches the store, where it blocks a restart, and a repeated denial, which is a finding.
 
 mod config_changes;
 mod consumers;
@@ -40,6 +40,8 @@ const DELAY_AFTER_NEW_FAULT: Duration = Duration::from_secs(2);
 /// After a boot, a new configuration or a new risk, the node is read again once it has had this long to settle.
 const DELAY_AFTER_EVENT: Duration = Duration::from_secs(5);
 const MIN_INTERVAL_AFTER_EVENT: Duration = Duration::from_secs(30);
+/// While requests are denied, the interval between two reports grows from this to the usual one.
+const MIN_INTERVAL_DURING_DENIALS: Duration = Duration::from_secs(60);
 const MAX_FIRST_READ_RETRIES: u8 = 4;
 
 #[derive(Debug, Default)]
@@ -255,12 +257,17 @@ impl EvidenceTracker {
         }
         let reports = self.nodes.get(node);
         let event_at = reports.and_then(|reports| reports.unread_event_at);
+        let has_failed_once = |reports: &NodeLogsAndConfigs| reports.first_read_retries == 1 && reports.logs.is_empty();
         let is_due = match reports.and_then(|reports| reports.requested_at) {
             None => true,
+            // All probes begin together, so the first read may only have been crowded out.
+            Some(_) if event_at.is_some() && store.is_first_look(now) && reports.is_some_and(has_failed_once) => true,
             Some(requested_at) => {
                 let after_event =
                     |at: MonotonicTime| (at + DELAY_AFTER_EVENT).max(requested_at + MIN_INTERVAL_AFTER_EVENT);
-                now >= self.next_request_at(node, requested_at) || event_at.is_some_and(|at| now >= after_event(at))
+                now >= self.next_request_at(node, requested_at)
+                    || event_at.is_some_and(|at| now >= after_event(at))
+                    || next_request_for_denials(store, node, requested_at, now).is_some_and(|at| now >= at)
             }
         };
         if is_due {
@@ -280,6 +287,18 @@ impl EvidenceTracker {
         }
         requested_at + ProbeKind::ComponentReport.interval()
     }
+}
+
+/// Only the logs show whose requests the API servers deny. Returns `None` if they seem to deny none.
+fn next_request_for_denials(
+    store: &ObservationStore,
+    node: &NodeName,
+    requested_at: MonotonicTime,
+    now: MonotonicTime,
+) -> Option<MonotonicTime> {
+    let since = store.denials.counted_since(now).or(store.replaced_token_flag(node).and(Some(store.watched_since)))?;
+    let since = since.max(store.containers_changed_at.unwrap_or_default());
+    Some(requested_at + requested_at.duration_since(since).max(MIN_INTERVAL_DURING_DENIALS))
 }
 
 /// Returns `None` if the program has no systemd unit, or the node does not respond.
@@ -316,7 +335,7 @@ mod tests {
                 .then(|| tracker.record_failed_report(&node, now))
                 .is_some()
         });
-        assert_eq!(Vec::from_iter(requests), [0, 30, 60, 90, 120]);
+        assert_eq!(Vec::from_iter(requests), [0, 1, 31, 61, 91]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub(crate) mod defib_self;
 mod environment;
 pub(crate) mod etcd;
 pub(crate) mod host;
-
+mod jobs;
 pub(crate) mod machine;
 mod observed_node_condition;
 pub mod oom_analysis;
@@ -30,6 +30,7 @@ use std::sync::LazyLock;
 
 pub use causal_map::{Component, FailureMode};
 pub use environment::{ClusterEnvironment, DatastoreLocation, adapt_title_to_platform, name_kubelet_service};
+pub use jobs::TOKEN_LIFETIME;
 pub(crate) use observed_node_condition::observed_node_conditions;
 pub use observed_node_condition::{ObservedNodeCondition, WorkingApiEvidence};
 pub use rule::{Assessor, DiagnosisRule, OutageImpact, RuleTag, VmSetting, WorkerImpact};
@@ -97,6 +98,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &machine::disk_failing::RULE,
     &machine::resource_shortage::LIMIT_RULE,
     &machine::kernel_stalled::RULE,
+    &machine::address_taken::RULE,
     &machine::network_card_hangs::RULE,
     &machine::conntrack_full::RULE,
     &machine::large_packets_lost::RULE,
@@ -132,6 +134,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &etcd::member_unresponsive_since_start::RULE,
     &etcd::member_stalling::RULE,
     &etcd::member_partitioned::RULE,
+    &jobs::connections::ETCD_RULE,
     &etcd::membership_views_conflict::RULE,
     &etcd::split_brain::RULE,
     &etcd::peer_urls_outdated::RULE,
@@ -168,6 +171,7 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::not_ready::RULE,
     &apiserver::rejects_requests::RULE,
     &apiserver::stale_after_etcd_restore::RULE,
+    &jobs::connections::APISERVER_RULE,
     &apiserver::service_account_keys::RULE,
     &machine::consistency::TOKEN_FLAGS_RULE,
     &apiserver::request_handling::DECRYPTION_RULE,
@@ -175,6 +179,9 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::request_handling::OUTBOUND_CALLS_RULE,
     &apiserver::request_handling::SERVER_ERRORS_RULE,
     &apiserver::request_handling::KUBELET_CALLS_RULE,
+    &jobs::TOKENS_RULE,
+    &jobs::WRITES_RULE,
+    &jobs::APIS_RULE,
     &apiserver::node_leases_stopped::RULE,
     &workers::vm_exited_unexpectedly::RULE,
     &workers::cpu_starved::RULE,
@@ -189,8 +196,12 @@ pub static ALL_RULES: &[&DiagnosisRule] = &[
     &apiserver::certificate_not_yet_valid::RULE,
     &apiserver::controller_manager_crash_looping::RULE,
     &apiserver::controller_manager_down::RULE,
+    &jobs::denied_requests::CONTROLLER_MANAGER_RULE,
+    &jobs::RECONCILE_RULE,
     &apiserver::scheduler_crash_looping::RULE,
     &apiserver::scheduler_down::RULE,
+    &jobs::denied_requests::SCHEDULER_RULE,
+    &jobs::SCHEDULE_RULE,
     &vip::multiple_holders::RULE,
     &vip::multiple_holders::ADDRESS_RULE,
     &vip::load_balancer_down::RULE,

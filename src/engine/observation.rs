@@ -20,6 +20,7 @@ mod control_plane_objects;
 mod counters;
 mod etcd_data_version;
 mod hypervisor;
+mod jobs;
 mod leader_election_leases;
 mod log_faults;
 mod machine_identity;
@@ -52,6 +53,7 @@ pub use hypervisor::{
     DefibLocation, GuestUsage, HA_STATE_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions,
     VmState, VmStopInitiator,
 };
+pub use jobs::{Job, JobMiss, JobOutcome, JobResult};
 pub use leader_election_leases::LeaderElectionLeases;
 pub use log_faults::{DiskError, KernelLogFault, KernelLogFaultKind, PodStartFailure, PodStartFailureKind};
 pub use machine_identity::{MachineIdentity, is_same_hostname};

@@ -5,6 +5,7 @@ pub mod apiserver_exits;
 pub(crate) mod apiserver_failures;
 pub mod apiserver_route;
 pub(crate) mod counter_streaks;
+pub(crate) mod denials;
 pub(crate) mod endpoint_history;
 pub(crate) mod etcd_data_history;
 pub(crate) mod etcd_member_liveness;

@@ -13,9 +13,9 @@ use defib_engine::finding::FindingSubject;
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::interface::maintenance_gate::GateOutcome;
 use defib_engine::interface::record::{JournalBatch, JournalRecord, RunOutcome};
-use defib_engine::interface::status::ClusterStatus;
+use defib_engine::interface::status::{ClusterStatus, JobState};
 use defib_engine::observation::{
-    ClusterId, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeScope, ProbeTarget,
+    ClusterId, Job, Observation, ProbeAccessRoute, ProbeData, ProbeKind, ProbeOutcome, ProbeScope, ProbeTarget,
     SnapshotStatus,
 };
 use defib_engine::safety::action_ledger::PlaybookRateLimitUsage;
@@ -43,6 +43,8 @@ const SNAPSHOT_TIMESTAMP: &str = "defib_snapshot_timestamp_seconds";
 const SNAPSHOT_BYTES: &str = "defib_snapshot_bytes";
 const GOOD_BACKUP_AGE: &str = "defib_last_good_backup_age_seconds";
 const PREFLIGHT_METRIC: &str = "defib_preflight_passed";
+const JOB_DONE_METRIC: &str = "defib_job_done";
+const JOB_DURATION_METRIC: &str = "defib_job_duration_seconds";
 const HYPERVISOR_MEMORY_METRIC: &str = "defib_host_memory_percent";
 const HYPERVISOR_CPU_METRIC: &str = "defib_host_cpu_percent";
 const LOOP_HEARTBEAT_METRIC: &str = "defib_heartbeat_timestamp_seconds";
@@ -118,6 +120,8 @@ pub fn install_prometheus_recorder() -> Result<PrometheusHandle, BuildError> {
     );
     describe_gauge!(GOOD_BACKUP_AGE, "Age of the newest etcd backup that passed its checks. NaN if there is none.");
     describe_gauge!(PREFLIGHT_METRIC, "1 if the node may go down, or will come back. 0 if not, or if that is unknown.");
+    describe_gauge!(JOB_DONE_METRIC, "1 if the control plane does this job, 0 if it fails, NaN if it is not checked.");
+    describe_gauge!(JOB_DURATION_METRIC, "Duration of the job's last test in seconds. NaN unless it was done.");
     describe_gauge!(SNAPSHOT_BYTES, "Size of the newest retained etcd snapshot in bytes.");
     describe_gauge!(
         HYPERVISOR_CPU_METRIC,
@@ -192,7 +196,9 @@ fn record_observation(observation: &Observation) {
     // A refused connection is fast, but not healthy.
     let seconds = if matches!(observation.outcome, ProbeOutcome::Succeeded(_)) { seconds } else { f64::NAN };
     // A hypervisor host is probed once for all its nodes, and a cached response has no latency.
+    // The jobs have their own durations.
     if observation.kind.spec().scope != ProbeScope::AllNodesOnHypervisorHost
+        && Job::ALL.iter().all(|job| job.probe() != observation.kind)
         && observation.access_route != ProbeAccessRoute::Cached
     {
         gauge!(PROBE_DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(seconds);
@@ -243,6 +249,7 @@ pub struct ClusterGauges(BTreeMap<ClusterId, PublishedGauges>);
 struct PublishedGauges {
     state: Option<HealthLevel>,
     has_backups: bool,
+    jobs: Vec<(Job, JobState)>,
     findings: BTreeSet<GaugeLabels>,
     blockers: BTreeSet<GaugeLabels>,
     root_causes: BTreeSet<&'static str>,
@@ -318,10 +325,29 @@ impl ClusterGauges {
             gauge!(INCIDENT_METRIC, "cluster" => cluster.clone(), "root" => *root).set(value);
         });
         update_preflight(cluster, status, &mut published.preflight);
+        update_jobs(cluster, status, &mut published.jobs);
         if is_high_cardinality_enabled() {
             update_blockers(cluster, status, &mut published.blockers);
         }
         changed
+    }
+}
+
+/// The label is `name`, because Prometheus sets `job`. A job that is no longer listed has no value.
+fn update_jobs(cluster: &ClusterId, status: &ClusterStatus, published: &mut Vec<(Job, JobState)>) {
+    if *published == status.jobs {
+        return;
+    }
+    let earlier = std::mem::replace(published, status.jobs.clone());
+    for (job, _) in earlier.iter().chain(&status.jobs) {
+        let (done, seconds) = match status.jobs.iter().find(|(listed, _)| listed == job) {
+            Some((_, JobState::Done(duration))) => (1.0, duration.as_secs_f64()),
+            Some((_, JobState::Failing(_))) => (0.0, f64::NAN),
+            _ => (f64::NAN, f64::NAN),
+        };
+        for (name, value) in [(JOB_DONE_METRIC, done), (JOB_DURATION_METRIC, seconds)] {
+            gauge!(name, "cluster" => cluster.clone(), "name" => job.name()).set(value);
+        }
     }
 }
 

@@ -16,10 +16,10 @@ use defib_formats::pem;
 use defib_formats::pem::{PemBlock, PemError};
 use key_pair::KeyPairError;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
+use rustls::client::{ResolvesClientCert, Resumption, WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
+use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, SignatureScheme};
 
 use crate::credential_cache::{CredentialMetadata, CredentialSource, TlsConfigAndAuthHeader};
 use crate::{ProbeError, certificate};
@@ -233,6 +233,24 @@ pub fn mtls_client_config(
     let mut config = config_builder(verifier)?.with_client_cert_resolver(resolver);
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
+}
+
+/// Returns a configuration that trusts the same servers, and presents no certificate.
+pub fn without_client_certificate(config: &ClientConfig) -> Arc<ClientConfig> {
+    #[derive(Debug)]
+    struct NoCertificate;
+    impl ResolvesClientCert for NoCertificate {
+        fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+            None
+        }
+
+        fn has_certs(&self) -> bool {
+            false
+        }
+    }
+    let mut config = config.clone();
+    config.client_auth_cert_resolver = Arc::new(NoCertificate);
+    Arc::new(config)
 }
 
 fn config_builder(

@@ -194,9 +194,13 @@ fn init_asks_on_a_terminal() {
         let mut stdout = script.0.stdout.take().unwrap();
         let mut stdin = script.0.stdin.take().unwrap();
         let mut screen = Vec::new();
-        for (question, answer) in
-            [("for none): ", "\n"), ("[off] ", "\n"), ("SSH? [y/N] ", "\n"), ("Continue? [y/N] ", answer)]
-        {
+        for (question, answer) in [
+            ("for none): ", "\n"),
+            ("[off] ", "\n"),
+            ("SSH? [y/N] ", "\n"),
+            ("[Y/n] ", "\n"),
+            ("Continue? [y/N] ", answer),
+        ] {
             while !screen.ends_with(question.as_bytes()) {
                 let mut byte = [0];
                 assert_eq!(stdout.read(&mut byte).unwrap(), 1, "{}", String::from_utf8_lossy(&screen));
@@ -207,7 +211,8 @@ fn init_asks_on_a_terminal() {
         stdout.read_to_end(&mut screen).unwrap();
         assert_eq!(script.0.wait().unwrap().code(), Some(expected_code), "{}", String::from_utf8_lossy(&screen));
     }
-    assert_eq!(host.server.state().objects.len(), RBAC_OBJECT_COUNT);
+    // The default answer adds the six objects of the job checks.
+    assert_eq!(host.server.state().objects.len(), RBAC_OBJECT_COUNT + 6);
 }
 
 #[test]

@@ -126,6 +126,11 @@ impl EtcdMemberClient {
         .await
     }
 
+    /// Asks for the status as a new client would. In TLS 1.3, only a response shows that the server has accepted it.
+    pub(crate) async fn status_over_new_connection(&self, timeout: Duration) -> Result<(), ProbeError> {
+        EtcdMemberClient::new(Arc::clone(&self.credential), self.connection.address).status(timeout).await.map(drop)
+    }
+
     /// The members of the cluster, from this member's own store. This works without a quorum.
     ///
     /// # Errors

@@ -46,7 +46,7 @@ use super::{handshake_queue, redial_margin_before_deadline};
 
 /// An address and the cached connection to it, if any. Requests go through a client of type `Client`.
 pub struct CachedGrpcConnection<Client = GrpcChannel> {
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     on_disconnect: DisconnectCallback,
     make_client: fn(GrpcChannel) -> ClientFuture<Client>,
     connection: Arc<Mutex<Option<OpenConnection<Client>>>>,

@@ -32,13 +32,15 @@ use defib_transport::http_request::{MAX_RESPONSE_HEAD_BYTES, classify_hyper_erro
 use defib_transport::io_errors::{classify_io_error, dial};
 use defib_transport::proxy::BoxedStream;
 use defib_transport::server_route::dial_address;
+use defib_transport::tls::without_client_certificate;
 use defib_transport::{ProbeError, dns};
 use http_body_util::{BodyExt, Full};
 use hyper::Method;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{
-    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderValue, RETRY_AFTER, USER_AGENT,
+    ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, DATE, ETAG, HOST, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+    USER_AGENT,
 };
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA256, digest};
@@ -58,8 +60,8 @@ pub(crate) const HTTP_403_MESSAGE: &str = "status 403";
 /// Maximum size of a response body. A verbose `/readyz` returns 2 KiB.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// A persistent connection is replaced after this time. An API server reloads its certificate without closing
-/// connections, so only a new handshake reveals a bad one.
+/// A persistent connection is replaced after this time, because an API server reloads its certificate without closing
+/// connections.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// A request to an API server.
@@ -73,12 +75,15 @@ pub struct ApiRequest<'a> {
     /// The media type of the body, if that is not empty.
     pub content_type: &'static str,
     pub body: Vec<u8>,
+    /// Any further headers.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl ApiRequest<'_> {
     /// A `GET` request that accepts any media type.
     pub fn get(path: &str) -> ApiRequest<'_> {
-        ApiRequest { method: Method::GET, path, accept: "*/*", content_type: "application/json", body: Vec::new() }
+        let (body, headers) = Default::default();
+        ApiRequest { method: Method::GET, path, accept: "*/*", content_type: "application/json", body, headers }
     }
 }
 
@@ -179,6 +184,15 @@ impl ApiServerClient {
     pub async fn connect_uncached(&self, deadline: StallExcludingInstant) -> Result<ApiServerConnection, ProbeError> {
         let auth = self.credential.client_auth(deadline).await?;
         self.open_connection(auth, deadline, DisconnectCallback::default().new_notifier()).await
+    }
+
+    /// Like [`Self::connect_uncached`], without defib's certificate or token.
+    pub(super) async fn connect_anonymously(
+        &self,
+        deadline: StallExcludingInstant,
+    ) -> Result<ApiServerConnection, ProbeError> {
+        let config = without_client_certificate(&*self.credential.client_config(deadline).await?);
+        self.open_connection(config.into(), deadline, DisconnectCallback::default().new_notifier()).await
     }
 
     /// Requests `path` on the connection that the caller caches in `cached`. A closed connection is not a server
@@ -298,6 +312,8 @@ pub struct ApiServerConnection {
     pub server_certificate: PresentedCertificate,
     /// The server's time, from the `Date` header of the last response.
     pub(super) server_time: Option<SystemTime>,
+    /// The `ETag` header of the last response.
+    pub(crate) etag: Option<HeaderValue>,
 }
 
 impl Drop for ApiServerConnection {
@@ -392,6 +408,7 @@ async fn establish_connection(
         tls_handshake_duration: handshake_end.saturating_duration_since(handshake_start),
         server_certificate: certificate.unwrap_or_default(),
         server_time: None,
+        etag: None,
     })
 }
 
@@ -406,7 +423,7 @@ impl ApiServerConnection {
     }
 
     /// Sets the maximum size of a response body.
-    pub(super) fn with_body_limit(mut self, body_bytes_max: usize) -> ApiServerConnection {
+    pub(crate) fn with_body_limit(mut self, body_bytes_max: usize) -> ApiServerConnection {
         self.body_bytes_max = body_bytes_max;
         self
     }
@@ -430,7 +447,7 @@ impl ApiServerConnection {
     }
 
     /// Like `get`, for any request.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &mut self,
         request: ApiRequest<'_>,
         deadline: StallExcludingInstant,
@@ -444,7 +461,7 @@ impl ApiServerConnection {
     }
 
     fn build_request(&self, request: ApiRequest<'_>) -> Result<hyper::Request<Full<Bytes>>, ProbeError> {
-        let ApiRequest { method, path, accept, content_type, body } = request;
+        let ApiRequest { method, path, accept, content_type, body, headers } = request;
         let has_body = !body.is_empty();
         let path_prefix = self.routing.as_ref().map_or("", ConnectionRouting::path_prefix);
         let mut request = hyper::Request::builder()
@@ -458,6 +475,7 @@ impl ApiServerConnection {
         if let Some(token) = &self.auth.authorization_header {
             request.headers_mut().insert(AUTHORIZATION, token.clone());
         }
+        request.headers_mut().extend(headers);
         if has_body {
             request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         }
@@ -481,6 +499,7 @@ impl ApiServerConnection {
             let retry_after = parse_retry_after(response.headers());
             let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
             self.server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());
+            self.etag = response.headers().get(ETAG).cloned();
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
                 self.disconnect_notifier.mark_closed_without_notifying();
             }

@@ -1,4 +1,4 @@
-//! Reads several Kubernetes objects from one API server, one after the other, over one connection with one deadline.
+//! Reads several Kubernetes objects from one API server, one after the other, over one connection.
 
 use std::time::SystemTime;
 
@@ -7,7 +7,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use serde::de::DeserializeOwned;
 
-use super::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerResponse};
+use super::kubernetes::{ApiRequest, ApiServerClient, ApiServerConnection, ApiServerResponse};
 
 /// The largest response is the 36 static pods of nine nodes, with about 15 KiB each.
 const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -17,12 +17,19 @@ const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) struct ObjectReader<'a> {
     client: &'a ApiServerClient,
     connection: Option<ApiServerConnection>,
-    deadline: StallExcludingInstant,
+    /// For all requests together, unless the caller moves it.
+    pub(crate) deadline: StallExcludingInstant,
+    has_credential: bool,
 }
 
 impl ObjectReader<'_> {
     pub(crate) fn new(client: &ApiServerClient, deadline: StallExcludingInstant) -> ObjectReader<'_> {
-        ObjectReader { client, connection: None, deadline }
+        ObjectReader { client, connection: None, deadline, has_credential: true }
+    }
+
+    /// Leaves out defib's certificate or token.
+    pub(crate) fn without_credential(self) -> Self {
+        ObjectReader { has_credential: false, ..self }
     }
 
     /// Returns the object or list at `path`; `None` if it does not exist.
@@ -30,7 +37,7 @@ impl ObjectReader<'_> {
     /// # Errors
     /// [`ProbeError`]; `Unauthorized` if defib lacks the permission.
     pub(crate) async fn read<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, ProbeError> {
-        let response = self.get(path).await?.error_if_unauthorized()?;
+        let response = self.send(ApiRequest::get(path)).await?.error_if_unauthorized()?;
         match response.status {
             200 => serde_json::from_str(&response.body)
                 .map(Some)
@@ -45,9 +52,10 @@ impl ObjectReader<'_> {
         self.connection.as_ref()?.server_time
     }
 
-    async fn get(&mut self, path: &str) -> Result<ApiServerResponse, ProbeError> {
+    /// Sends a request that may safely arrive twice, and returns the response with any status.
+    pub(crate) async fn send(&mut self, request: ApiRequest<'_>) -> Result<ApiServerResponse, ProbeError> {
         if let Some(mut connection) = self.connection.take() {
-            match connection.get(path, self.deadline).await {
+            match connection.send(request.clone(), self.deadline).await {
                 // A proxy may close the connection after each response.
                 Err(ProbeError::ServerFailed(ProbeFailure::ConnectionReset)) => {}
                 Err(error) => return Err(error),
@@ -57,8 +65,12 @@ impl ObjectReader<'_> {
                 }
             }
         }
-        let mut connection = self.client.connect_uncached(self.deadline).await?.with_body_limit(RESPONSE_BYTES_MAX);
-        let response = connection.get(path, self.deadline).await?;
+        let connection = match self.has_credential {
+            true => self.client.connect_uncached(self.deadline).await?,
+            false => self.client.connect_anonymously(self.deadline).await?,
+        };
+        let mut connection = connection.with_body_limit(RESPONSE_BYTES_MAX);
+        let response = connection.send(request, self.deadline).await?;
         self.connection = Some(connection);
         Ok(response)
     }

@@ -1,4 +1,4 @@
-//! The RBAC objects that grant the user `defib` the probes' permissions, and nothing else.
+//! The RBAC objects that grant the user `defib` the probes' permissions, and how any object of defib's is applied.
 //!
 //! defib updates only objects that have its label. It accepts an object without the label if the content is equal.
 
@@ -15,58 +15,63 @@ use crate::probing::api_permissions::{API_PERMISSIONS, ApiPermission, NON_RESOUR
 /// The name of every object. Older instructions had operators create a ClusterRole named `defib`, which may remain.
 const OBJECT_NAME: &str = "defib-reader";
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
-/// The fields that decide what an object grants.
-const CONTENT_FIELDS: [&str; 4] = ["rules", "aggregationRule", "roleRef", "subjects"];
+const RBAC_VERSION: &str = "rbac.authorization.k8s.io/v1";
+/// The fields that decide what an object grants or does.
+const CONTENT_FIELDS: [&str; 5] = ["rules", "aggregationRule", "roleRef", "subjects", "spec"];
 const HTTP_NOT_FOUND: u16 = 404;
 
-/// A role or a binding.
+/// An object that defib creates in the cluster.
 #[derive(Clone, Debug)]
-pub struct RbacObject {
+pub struct ManagedObject {
+    api_version: &'static str,
     kind: &'static str,
     namespace: Option<&'static str>,
-    /// What the object grants, for display.
+    name: &'static str,
+    /// What the object grants or does, for display.
     pub grants: Vec<String>,
     manifest: Value,
 }
 
-impl fmt::Display for RbacObject {
+impl fmt::Display for ManagedObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.namespace {
-            Some(namespace) => write!(f, "{} {namespace}/{OBJECT_NAME}", self.kind),
-            None => write!(f, "{} {OBJECT_NAME}", self.kind),
+            Some(namespace) => write!(f, "{} {namespace}/{}", self.kind, self.name),
+            None => write!(f, "{} {}", self.kind, self.name),
         }
     }
 }
 
-impl RbacObject {
-    fn new(
-        kind: &'static str,
+impl ManagedObject {
+    pub(super) fn new(
+        (api_version, kind): (&'static str, &'static str),
         namespace: Option<&'static str>,
+        name: &'static str,
         grants: Vec<String>,
         mut manifest: Value,
-    ) -> RbacObject {
-        manifest["apiVersion"] = json!(format!("{RBAC_GROUP}/v1"));
+    ) -> ManagedObject {
+        manifest["apiVersion"] = json!(api_version);
         manifest["kind"] = json!(kind);
-        manifest["metadata"] = json!({ "name": OBJECT_NAME, "labels": { MANAGED_BY_LABEL.0: MANAGED_BY_LABEL.1 } });
+        manifest["metadata"] = json!({ "name": name, "labels": { MANAGED_BY_LABEL.0: MANAGED_BY_LABEL.1 } });
         if let Some(namespace) = namespace {
             manifest["metadata"]["namespace"] = json!(namespace);
         }
-        RbacObject { kind, namespace, grants, manifest }
+        ManagedObject { api_version, kind, namespace, name, grants, manifest }
     }
 
     fn collection_path(&self) -> String {
+        let root = if self.api_version.contains('/') { "apis" } else { "api" };
         let scope = self.namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
-        format!("/apis/{RBAC_GROUP}/v1{scope}/{}s", self.kind.to_ascii_lowercase())
+        format!("/{root}/{}{scope}/{}s", self.api_version, self.kind.to_ascii_lowercase())
     }
 
-    fn path(&self) -> String {
-        format!("{}/{OBJECT_NAME}", self.collection_path())
+    pub(super) fn path(&self) -> String {
+        format!("{}/{}", self.collection_path(), self.name)
     }
 }
 
 /// What must happen to one object.
 #[derive(Clone, Debug)]
-pub enum RbacChange {
+pub enum Change {
     Create,
     /// Holds the object's current metadata. Its `resourceVersion` makes the update fail if the object changes again.
     Update(Value),
@@ -74,18 +79,27 @@ pub enum RbacChange {
 }
 
 /// Returns the objects, each role before its binding.
-fn rbac_objects() -> Vec<RbacObject> {
+pub fn rbac_objects() -> Vec<ManagedObject> {
     let namespaces: BTreeSet<_> = API_PERMISSIONS.iter().map(|permission| permission.namespace).chain([None]).collect();
-    namespaces.into_iter().flat_map(role_and_binding).collect()
+    namespaces.into_iter().flat_map(|namespace| role_and_binding(namespace, OBJECT_NAME, API_PERMISSIONS)).collect()
 }
 
-fn role_and_binding(namespace: Option<&'static str>) -> [RbacObject; 2] {
+pub(super) fn role_and_binding(
+    namespace: Option<&'static str>,
+    name: &'static str,
+    permissions: &[ApiPermission],
+) -> [ManagedObject; 2] {
     let mut rules = Vec::new();
     let mut grants = Vec::new();
-    for permission in API_PERMISSIONS.iter().filter(|permission| permission.namespace == namespace) {
-        let ApiPermission { api_group, resource, verbs, purpose, .. } = permission;
-        rules.push(json!({ "apiGroups": [api_group], "resources": [resource], "verbs": verbs }));
-        grants.push(format!("{} {resource} ({purpose})", verbs.join(", ")));
+    for permission in permissions.iter().filter(|permission| permission.namespace == namespace) {
+        let ApiPermission { api_group, resource, object_name, verbs, purpose, .. } = permission;
+        let mut rule = json!({ "apiGroups": [api_group], "resources": [resource], "verbs": verbs });
+        if let Some(object_name) = object_name {
+            rule["resourceNames"] = json!([object_name]);
+        }
+        rules.push(rule);
+        let only = object_name.map(|name| format!(" {name}")).unwrap_or_default();
+        grants.push(format!("{} {resource}{only} ({purpose})", verbs.join(", ")));
     }
     if namespace.is_none() {
         rules.push(json!({ "nonResourceURLs": NON_RESOURCE_URLS, "verbs": ["get"] }));
@@ -94,14 +108,15 @@ fn role_and_binding(namespace: Option<&'static str>) -> [RbacObject; 2] {
     let (role_kind, binding_kind) =
         if namespace.is_some() { ("Role", "RoleBinding") } else { ("ClusterRole", "ClusterRoleBinding") };
     let binding = json!({
-        "roleRef": { "apiGroup": RBAC_GROUP, "kind": role_kind, "name": OBJECT_NAME },
+        "roleRef": { "apiGroup": RBAC_GROUP, "kind": role_kind, "name": name },
         "subjects": [{ "apiGroup": RBAC_GROUP, "kind": "User", "name": DEFIB_KUBERNETES_USER }],
     });
     [
-        RbacObject::new(role_kind, namespace, grants, json!({ "rules": rules })),
-        RbacObject::new(
-            binding_kind,
+        ManagedObject::new((RBAC_VERSION, role_kind), namespace, name, grants, json!({ "rules": rules })),
+        ManagedObject::new(
+            (RBAC_VERSION, binding_kind),
             namespace,
+            name,
             vec![format!("grants that role to the user {DEFIB_KUBERNETES_USER}")],
             binding,
         ),
@@ -129,19 +144,24 @@ pub fn render_manifest() -> String {
 /// Returns the arguments of the kubectl command that deletes the objects.
 pub fn kubectl_delete_arguments() -> String {
     let (key, value) = MANAGED_BY_LABEL;
-    format!("delete clusterrole,clusterrolebinding,role,rolebinding --all-namespaces --selector {key}={value}")
+    format!(
+        "delete clusterrole,clusterrolebinding,role,rolebinding,namespace --all-namespaces --selector {key}={value}"
+    )
 }
 
 /// Compares the objects with those in the cluster. Only reads.
 ///
 /// # Errors
 /// [`CredentialSetupError::ObjectNotOwnedByDefib`], or a failed request.
-pub async fn plan_changes(client: &KubectlClient) -> Result<Vec<(RbacObject, RbacChange)>, CredentialSetupError> {
+pub async fn plan_changes(
+    client: &KubectlClient,
+    objects: Vec<ManagedObject>,
+) -> Result<Vec<(ManagedObject, Change)>, CredentialSetupError> {
     let mut changes = Vec::new();
-    for object in rbac_objects() {
+    for object in objects {
         let change = match request_object(client, Method::GET, &object.path(), None, &format!("read {object}")).await {
             Ok(existing) => compare_with_existing(&object, &existing)?,
-            Err(error) if error.http_status() == Some(HTTP_NOT_FOUND) => RbacChange::Create,
+            Err(error) if error.http_status() == Some(HTTP_NOT_FOUND) => Change::Create,
             Err(error) => return Err(error),
         };
         changes.push((object, change));
@@ -149,12 +169,12 @@ pub async fn plan_changes(client: &KubectlClient) -> Result<Vec<(RbacObject, Rba
     Ok(changes)
 }
 
-fn compare_with_existing(object: &RbacObject, existing: &Value) -> Result<RbacChange, CredentialSetupError> {
+fn compare_with_existing(object: &ManagedObject, existing: &Value) -> Result<Change, CredentialSetupError> {
     if CONTENT_FIELDS.iter().all(|field| existing[field] == object.manifest[field]) {
-        return Ok(RbacChange::Keep);
+        return Ok(Change::Keep);
     }
     if existing["metadata"]["labels"][MANAGED_BY_LABEL.0] == MANAGED_BY_LABEL.1 {
-        return Ok(RbacChange::Update(existing["metadata"].clone()));
+        return Ok(Change::Update(existing["metadata"].clone()));
     }
     Err(CredentialSetupError::ObjectNotOwnedByDefib(object.to_string()))
 }
@@ -165,17 +185,17 @@ fn compare_with_existing(object: &RbacObject, existing: &Value) -> Result<RbacCh
 /// A failed request. That includes an object that someone created or changed after [`plan_changes`].
 pub async fn apply_changes(
     client: &KubectlClient,
-    changes: &[(RbacObject, RbacChange)],
+    changes: &[(ManagedObject, Change)],
 ) -> Result<(), CredentialSetupError> {
     for (object, change) in changes {
         let mut manifest = object.manifest.clone();
         let (method, path, verb) = match change {
-            RbacChange::Create => (Method::POST, object.collection_path(), "create"),
-            RbacChange::Update(metadata) => {
+            Change::Create => (Method::POST, object.collection_path(), "create"),
+            Change::Update(metadata) => {
                 manifest["metadata"] = metadata.clone();
                 (Method::PUT, object.path(), "update")
             }
-            RbacChange::Keep => continue,
+            Change::Keep => continue,
         };
         request_object(client, method, &path, Some(&manifest), &format!("{verb} {object}")).await?;
     }

@@ -105,6 +105,9 @@ fn lists_all_configured_probes() {
         "own NodeAddress workers",
         "own NodeAddress etcd.workloads",
         "own NodeAddress apiserver.objects",
+        "own NodeAddress jobs.clients",
+        "own NodeAddress jobs.tokens",
+        "own NodeAddress jobs.workload",
         "canary 127.0.0.1:9 ExternalAddress canary",
     ];
     assert_eq!(probe_names(&observer), all_probes);

@@ -1,8 +1,10 @@
 //! defib's own credentials: commands that create them, and a check of the credential files that the configuration
 //! names, before anything else starts.
 
+mod admin_kubeconfig;
 pub(super) mod certificate_request;
 pub(super) mod issue;
+pub(super) mod job_checks;
 pub(super) mod privileges;
 mod proxmox;
 mod renew;
@@ -80,6 +82,20 @@ enum CredentialsSubcommand {
                       0  manifest printed\n  \
                       2  usage error")]
     Rbac,
+    /// Add or remove the objects with which the daemon tests the control plane's jobs
+    ///
+    /// With them, the daemon presents a service account token to each API server, and scales a ReplicaSet whose pod
+    /// never runs, to see the controller manager and the scheduler work. They are in the namespace defib-job-check.
+    /// This command needs an admin kubeconfig, and shows its plan first. A running daemon notices the change within
+    /// seven minutes.
+    #[command(after_help = "Examples:\n  \
+                      defib credentials job-checks\n  \
+                      defib credentials job-checks --remove --yes\n\nExit codes:\n  \
+                      0  objects added or removed, or plan shown\n  \
+                      2  usage error, or insufficient RBAC permissions\n  \
+                      3  canceled\n  \
+                      4  the cluster did not respond, or refused an object")]
+    JobChecks(job_checks::JobChecksArgs),
     /// Print the commands that create least-privilege Proxmox API tokens for defib
     ///
     /// The commands cover the hypervisors, nodes and VMs in defib.yaml. defib does not run them or contact Proxmox. Run
@@ -96,6 +112,7 @@ pub(super) fn main(args: &CredentialsArgs, file: &Path) -> CliExit {
             print_line(rbac::render_manifest().trim_end());
             CliExit::Success
         }
+        CredentialsSubcommand::JobChecks(args) => run_with_config(file, |config, _| job_checks::main(args, &config)),
         CredentialsSubcommand::Proxmox => run_with_config(file, |config, _| proxmox::main(&config)),
     }
 }

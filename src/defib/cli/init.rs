@@ -50,7 +50,8 @@ use super::{CliExit, build_tokio_runtime, format_error_chain, print_error, print
                   defib init --endpoint 192.0.2.1\n\n  \
                   # Print the configuration instead of writing a file\n  \
                   defib init --context prod --output -\n\n\
-                  On a terminal, defib asks for an alert URL, whether to repair, and whether to set up node access. \
+                  On a terminal, defib asks for an alert URL, whether to repair, whether to set up node access, and \
+                  whether to test the control plane's jobs. \
                   With --yes, or without a terminal, it only does what the flags ask for.\n\n\
                   Without a talosconfig, defib discovers the control plane with your kubeconfig (--kubeconfig, \
                   KUBECONFIG or ~/.kube/config), which needs cluster-admin access. It shows a plan and asks for \
@@ -133,7 +134,7 @@ const SCHEMA_FILE: &str = "defib.schema.json";
 pub(super) fn main(args: &InitArgs) -> CliExit {
     if args.choices.has_any_answer() && !args.can_be_guided() {
         return report_usage_error(
-            "--alert-url, --repairs and --node-access cannot be used with --offline or --output -",
+            "--alert-url, --repairs, --node-access and --job-checks cannot be used with --offline or --output -",
         );
     }
     if args.is_guided() && !args.yes && !args.dry_run && !can_prompt() {

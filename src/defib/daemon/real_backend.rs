@@ -52,7 +52,8 @@ struct ProbeSupervisor {
     events: mpsc::Sender<EngineEvent>,
     clock: Clock,
     /// For scheduled etcd snapshots: the clusters' published status, because a snapshot needs a cluster without a
-    /// failure or a running repair, and the lock that allows one snapshot at a time. `None` disables snapshots.
+    /// failure or a running repair, and the lock that allows one snapshot at a time. `None` disables snapshots,
+    /// and the tests of the jobs that write.
     snapshot_status_and_lock: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
     backup_identities: Arc<IdentitySource>,
     threads: ProbeThreads,
@@ -163,6 +164,9 @@ impl ProbeSupervisor {
         let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
         let observer = Arc::new(ClusterObserver::with_shared_clients(Arc::clone(&clients), network_checks, self.clock));
+        if self.snapshot_status_and_lock.is_some() {
+            observer.allow_job_tests();
+        }
         let mut tasks = JoinSet::new();
         tasks.spawn(probing::scheduler::run_probe_scheduler_on_shared_thread(
             Arc::clone(&observer),

@@ -5,12 +5,14 @@
 
 use std::time::Duration;
 
+use super::finding_table::FindingTable;
 use super::rule_applicability::{applies_to_roles, is_about_nonexistent_server, is_rule_applicable};
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, first_look, node_metrics};
 use crate::action::{ActionOnNode, ActionRiskLevel};
-use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::apiserver::not_ready;
+use crate::diagnosis::defib_self::network_isolated;
+use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer, Standing};
 use crate::incident::{CausalGraphNode, ClusterTopology, FindingGraph, GroupingInput, StartedRepair};
 use crate::interface::record::JournalRecord;
@@ -104,6 +106,18 @@ fn evidence_from_forwarded_logs(
     })
 }
 
+/// Returns the nodes whose machine or servers have an open or pending failure, and the cluster if defib is cut off.
+fn failing_subjects(findings: &FindingTable) -> Vec<FindingSubject> {
+    let is_failure = |(key, tracked): &(&FindingKey, &TrackedFinding)| {
+        let rule = tracked.rule;
+        let is_on_node = key.subject.node().is_some() && rule.severity.is_outage_or_degraded();
+        (is_on_node && rule.component <= Component::Apiserver || rule.name == network_isolated::RULE.name)
+            && !rule.has_tag(RuleTag::LastResort)
+            && (tracked.is_raised || tracked.is_open_ignoring_flapping())
+    };
+    findings.active_or_recent().filter(is_failure).map(|(key, _)| key.subject.clone()).collect()
+}
+
 impl ClusterEngine {
     /// Re-evaluates every rule.
     pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
@@ -119,15 +133,22 @@ impl ClusterEngine {
         let awaited_probes = first_look::awaited_probes(&view);
         let mut newly_suspect_targets = Vec::new();
         let mut unmonitored = Vec::new();
+        let failing = failing_subjects(&tracker);
         tracker.update_all(|key, tracked| {
             let rule = tracked.rule;
             let finding_was_open = tracked.is_open_for_rule();
-            let verdict = evaluate_rule(&view, rule, &key.subject, finding_was_open);
+            let is_last_resort = rule.has_tag(RuleTag::LastResort);
+            let verdict =
+                if is_last_resort && (failing.contains(&key.subject) || failing.contains(&FindingSubject::Cluster)) {
+                    RuleVerdict::ConditionAbsent
+                } else {
+                    evaluate_rule(&view, rule, &key.subject, finding_was_open)
+                };
             if self.observation_state.removed_probes.leaves_finding_unverifiable(tracked, &verdict) {
                 poll.journal_batch.records.extend(tracked.stop_monitoring(key));
                 unmonitored.push(key.clone());
             }
-            let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open;
+            let raised = matches!(verdict, RuleVerdict::Raised(_)) && !finding_was_open && !is_last_resort;
             if raised && tracked.debouncer().pending_since().is_none() && rule.severity.is_outage_or_degraded() {
                 newly_suspect_targets.push(match &key.subject {
                     FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),

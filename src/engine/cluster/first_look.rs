@@ -6,13 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::follow_up_probes::is_superseded_timeout;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::Severity;
-use crate::observation::{
-    NodeServices, Observation, ProbeAccessRoute, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause,
-};
+use crate::observation::{NodeServices, Observation, ProbeAccessRoute, ProbeKind, UnknownStateCause};
 use crate::reason::UnknownVerdictReason;
 use crate::state::store::FIRST_LOOK;
 use crate::state::view::ClusterView;
@@ -54,12 +53,11 @@ fn may_be_repeated(kind: ProbeKind) -> bool {
     kind.interval() > SAMPLE_INTERVAL && kind != ProbeKind::Power
 }
 
-/// Whether a request to a node timed out although the node responds. All probes begin together, and a node works
-/// through them one at a time.
+/// Whether the node's driver should be asked again. All probes begin together.
 fn was_crowded_out(view: &ClusterView<'_>, latest: &Observation) -> bool {
-    matches!(latest.outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(_)))
-        && matches!(latest.kind.spec().access_route, ProbeAccessRoute::Ssh | ProbeAccessRoute::TalosApi)
+    matches!(latest.kind.spec().access_route, ProbeAccessRoute::Ssh | ProbeAccessRoute::TalosApi)
         && may_be_repeated(latest.kind)
+        && is_superseded_timeout(view.observations, latest, latest.sent_at)
         && latest.target.node().is_some_and(|node| view.node_probe_data::<NodeServices>(node).is_ok())
 }
 

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::DiagnosisRule;
-use crate::observation::{KernelLog, KubeletLog, Observation, ProbeData, ProbeKind, ProbeOutcome};
+use crate::observation::{JobResult, KernelLog, KubeletLog, Observation, ProbeData, ProbeKind, ProbeOutcome};
 
 /// Most rules read one of the probes that run at least this often.
 const LIVENESS_PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -102,6 +102,9 @@ fn probe_data_differs_significantly(previous: &ProbeData, current: &ProbeData) -
         (ProbeData::KernelLog(old), ProbeData::KernelLog(new)) => {
             let counts = |log: &KernelLog| (log.oom_kills.len(), log.disk_errors.len(), log.kernel_faults.len());
             counts(old) != counts(new)
+        }
+        (ProbeData::Jobs(old), ProbeData::Jobs(new)) => {
+            old.iter().map(JobResult::miss).ne(new.iter().map(JobResult::miss))
         }
         (ProbeData::Workers(old), ProbeData::Workers(new)) => {
             (old.total_count, old.lost_count) != (new.total_count, new.lost_count)

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::active_run::{ActiveRun, RunPhase};
 use super::diagnose::MAJORITY_FAULT_ONSET_WINDOW;
 use super::escalation::EscalationPosition;
+use super::follow_up_probes::is_superseded_timeout;
 use super::renewal_verification::NodeStateBeforeStep;
 use super::rule_applicability::playbook_targets;
 use super::tracked_finding::TrackedFinding;
@@ -20,7 +21,7 @@ use crate::finding::{FindingKey, FindingSubject};
 use crate::interface::command::{ManualRunOptions, RecoveryPlan, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::playbook::{Playbook, finish_interrupted_restart};
 use crate::reason::reason;
 use crate::safety::blocker::{
@@ -398,20 +399,11 @@ impl ClusterEngine {
     ) -> Option<MonotonicTime> {
         let (target, kind) = request;
         let latest = self.observation_state.store.latest_observation(target, *kind)?;
-        let timed_out = matches!(&latest.outcome, ProbeOutcome::Failed(failure) if failure.is_process_unresponsive());
-        let responded_since = |kind: &ProbeKind| {
-            let observation = self.observation_state.store.latest_observation(target, *kind);
-            observation.is_some_and(|observation| {
-                observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Succeeded(_))
-            })
-        };
-        let probes_node =
-            |kind: &&ProbeKind| !kind.spec().access_route.is_out_of_band() && **kind != ProbeKind::ClusterApi;
-        let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
         // Once per result, so that a probe in flight is not sent again at every poll.
         let due = now.duration_since(latest.sent_at) >= EXPEDITE_INTERVAL
             && self.observation_state.expedited_probes.get(request) != Some(&latest.finished_at);
-        if timed_out && due && node_kinds.any(responded_since) { Some(latest.finished_at) } else { None }
+        let is_superseded = is_superseded_timeout(&self.observation_state.store, latest, latest.finished_at);
+        (due && is_superseded).then_some(latest.finished_at)
     }
 
     /// Allocates the ID of the next run.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::playbook_selection::PlaybookEvaluation;
 use super::tracked_finding::TrackedFinding;
-use super::{ClusterEngine, PollContext, node_metrics};
+use super::{ClusterEngine, PollContext, job_status, node_metrics};
 use crate::action::{Action, ActionRiskLevel};
 use crate::diagnosis::defib_self::network_isolated;
 use crate::diagnosis::{self, RuleTag};
@@ -40,6 +40,7 @@ impl ClusterEngine {
             },
             detected_platform: self.cluster_view(poll).detected_platform(),
             findings,
+            jobs: Vec::new(),
             finding_facts_and_steps: self.finding_facts_and_steps(open_findings, poll),
             recovered_findings,
             is_undecided: self.is_undecided(&self.cluster_view(poll)),
@@ -84,6 +85,7 @@ impl ClusterEngine {
             recent_changes: self.observation_state.store.change_tracker.history(),
             component_evidence: Arc::clone(&self.status.component_evidence),
         };
+        status.jobs = job_status::job_states(&self.cluster_view(poll), &status);
         status.fault_on_node_majority =
             status.root_cause().and_then(|root| self.find_fault_on_node_majority(root, open_findings));
         status

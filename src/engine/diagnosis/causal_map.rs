@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::{DiagnosisRule, apiserver, defib_self, etcd, host, machine, vip, workers};
+use super::{DiagnosisRule, RuleTag, apiserver, defib_self, etcd, host, jobs, machine, vip, workers};
 use crate::finding::{CausalLinkModifiers, Severity, StackLayer};
 
 /// One component's entry in the causal map.
@@ -285,9 +285,35 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
             &apiserver::controller_manager_down::RULE,
             &apiserver::scheduler_crash_looping::RULE,
             &apiserver::scheduler_down::RULE,
+            &jobs::RECONCILE_RULE,
+            &jobs::SCHEDULE_RULE,
         ],
         replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "A webhook that covers leases keeps the kubelets and the controllers from renewing theirs.",
+    },
+    LinkOverride {
+        causes: &[&jobs::denied_requests::CONTROLLER_MANAGER_RULE],
+        effects: &[&jobs::RECONCILE_RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "An idle controller manager is first denied when the test gives it work.",
+    },
+    LinkOverride {
+        causes: &[&jobs::denied_requests::SCHEDULER_RULE],
+        effects: &[&jobs::SCHEDULE_RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "An idle scheduler is first denied when the test gives it a pod.",
+    },
+    LinkOverride {
+        causes: &[&jobs::TOKENS_RULE],
+        effects: &[&jobs::denied_requests::CONTROLLER_MANAGER_RULE, &jobs::RECONCILE_RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "Each controller uses a service account token of its own.",
+    },
+    LinkOverride {
+        causes: &[&jobs::TOKENS_RULE],
+        effects: &[&jobs::WRITES_RULE, &jobs::APIS_RULE],
+        replacement_link: None,
+        rationale: "defib writes and reads with its certificate.",
     },
     LinkOverride {
         causes: &[&vip::multiple_holders::RULE],
@@ -366,6 +392,10 @@ pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<Caus
     // While defib is cut off, it cannot observe the end of any open finding.
     if cause.component == Component::DefibNetwork {
         return Some(CausalLink::RegardlessOfOrder);
+    }
+    // The server still works for its clients, or the fault is only on defib's path to it.
+    if cause.has_tag(RuleTag::LastResort) && !effect.has_tag(RuleTag::LastResort) {
+        return None;
     }
     // Within one component, a rule can explain only those after it in `ALL_RULES`.
     let cause_is_first = || {

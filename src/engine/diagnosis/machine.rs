@@ -1,5 +1,6 @@
 //! Diagnosis rules for the nodes' machines.
 
+pub(super) mod address_taken;
 pub(super) mod being_removed;
 pub(crate) mod booting;
 pub(crate) mod certificate_file_expiring;

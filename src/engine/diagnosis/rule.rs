@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::causal_map::{Component, FailureMode};
 
 use crate::finding::threshold::{Threshold, ThresholdOverrides};
-use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
-use crate::observation::{ConsumedResource, NodeName, ProbeKind, RequiredProbes};
+use crate::finding::{FindingKey, FindingSubject, NodeImpact, RuleScope, RuleVerdict, Severity, StackLayer};
+use crate::observation::{ConsumedResource, Job, NodeName, ProbeKind, RequiredProbes};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -103,6 +103,10 @@ pub enum RuleTag {
     AffectsWorkers(WorkerImpact),
     /// The risk is a load, which can cause risks on every node. The causal map links only those on one node.
     LoadsWholeCluster,
+    /// The condition is absent on a node that has another failure, which says more.
+    LastResort,
+    /// The finding means that this job fails.
+    FailsJob(Job),
     /// What runs out, in the order in which to look for the largest consumers. Memory and disks need no tag.
     RunsOutOf(&'static [ConsumedResource]),
 }
@@ -182,6 +186,19 @@ impl DiagnosisRule {
 
     pub fn worker_impact(&self) -> Option<WorkerImpact> {
         self.tags.iter().find_map(|tag| if let RuleTag::AffectsWorkers(impact) = tag { Some(*impact) } else { None })
+    }
+
+    /// Whether the job fails while the finding is open, on its node at least.
+    pub fn stops_job(&self, job: Job) -> bool {
+        let impact = self.outage_impact().map(|(impact, _)| impact);
+        self.has_tag(RuleTag::FailsJob(job))
+            || match job {
+                Job::AcceptClients => self.severity == Severity::Degraded(NodeImpact::LosesApiServer),
+                Job::Write => impact == Some(OutageImpact::NoEtcdWrites),
+                Job::Reconcile => impact == Some(OutageImpact::NoControllers),
+                Job::Schedule => impact == Some(OutageImpact::NoScheduling),
+                Job::AcceptTokens | Job::ServeApis => false,
+            }
     }
 
     /// Whether no etcd member works while the finding is open.

@@ -17,7 +17,7 @@ use crate::interface::maintenance_gate::MaintenanceGate;
 use crate::interface::record::OutagePeriod;
 use crate::interface::settings::ControlPlaneTopology;
 use crate::interface::verdict::Verdict;
-use crate::observation::{ClusterChange, DefibLocation, NodeName, SnapshotStatus, WorkerPool};
+use crate::observation::{ClusterChange, DefibLocation, Job, NodeName, SnapshotStatus, WorkerPool};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
 use crate::safety::action_ledger::PlaybookRateLimitUsage;
@@ -42,6 +42,8 @@ pub struct ClusterStatus {
     pub detected_platform: Option<Platform>,
     /// The open findings.
     pub findings: Vec<Finding>,
+    /// Empty without a Kubernetes credential.
+    pub jobs: Vec<(Job, JobState)>,
     /// Related facts and the situation, for the findings that nothing explains.
     pub finding_facts_and_steps: Vec<crate::diagnosis::root_cause_context::FindingContext>,
     /// The findings that kept returning, and have recovered lately. They do not affect the state.
@@ -105,6 +107,21 @@ pub struct ClusterStatus {
     /// The latest changes in the cluster, and those that preceded the open findings.
     pub recent_changes: Arc<[ClusterChange]>,
     pub component_evidence: Arc<ComponentEvidence>,
+}
+
+/// Whether the control plane does one of its jobs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// The last test passed, in at most this time on each node.
+    Done(Duration),
+    /// This finding says that it does not, on one node at least.
+    Failing(FindingKey),
+    /// The test has no current result, and why.
+    Unknown(String),
+    /// The operator has not added the objects that the test needs.
+    NotSetUp,
+    /// The test does not run, and why.
+    NotChecked(String),
 }
 
 /// A fault that began on most nodes at the same time and that no lower layer explains, so the nodes share its cause.

@@ -1,4 +1,4 @@
-//! Summaries of the logs and the configuration of a node's components. No rule has access to this data.
+//! Summaries of the logs and the configuration of a node's components. Rules see only repeated denials.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

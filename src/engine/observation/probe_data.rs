@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::{
     ApiserverStatus, CertificateFile, ClusterApiState, CompactionProgress, ComponentReport, ControlPlaneObjects,
     CounterSample, CredentialInfo, DefibSubsystemHealth, EtcdDataVersion, EtcdMembers, EtcdMetrics, EtcdStatus,
-    HypervisorHost, KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage, MachineIdentity, MachineMetrics,
-    NewWorkloads, NodeConsistency, NodeLeases, NodeServices, PodContainer, PowerState, ProbeKind, ReceivedLogsSummary,
-    ServerCertificate, ServiceAccountKeys, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
+    HypervisorHost, JobResult, KernelLog, KubeletLog, LeaderElectionLeases, LifecycleStage, MachineIdentity,
+    MachineMetrics, NewWorkloads, NodeConsistency, NodeLeases, NodeServices, PodContainer, PowerState, ProbeKind,
+    ReceivedLogsSummary, ServerCertificate, ServiceAccountKeys, SnapshotStatus, VipStatus, VirtualMachine, WorkerPool,
 };
 
 /// The content of a successful probe response.
@@ -74,6 +74,7 @@ pub enum ProbeData {
     NodeConsistency(Box<NodeConsistency>),
     DatastoreCompaction(CompactionProgress),
     Power(PowerState),
+    Jobs(Vec<JobResult>),
 }
 
 /// Selects probe data by type, so that a rule cannot mix up the data of two probe kinds.

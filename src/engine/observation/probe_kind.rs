@@ -392,6 +392,27 @@ probes! {
         config_prerequisite: ProbeConfigPrerequisite::FenceAgent,
         interval: ms(600_000), timeout: ms(120_000), empty_probe_data: || ProbeData::Power(Default::default()),
     }
+    /// A new connection to each working API server and etcd member, and the API servers' aggregated discovery.
+    ClientJobs {
+        subject_text: "new connections and API discovery",
+        name: "jobs.clients", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesObjectAccess,
+        interval: ms(30_000), timeout: ms(12_000), empty_probe_data: || ProbeData::Jobs(Vec::new()),
+    }
+    /// Whether each ready API server accepts the oldest and the newest token that a pod could have. Daemon only.
+    TokenJob {
+        subject_text: "service account tokens",
+        name: "jobs.tokens", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesObjectAccess,
+        interval: ms(30_000), timeout: ms(30_000), empty_probe_data: || ProbeData::Jobs(Vec::new()),
+    }
+    /// The daemon scales a test ReplicaSet, and waits for its pod and the scheduler. Otherwise, lists pending pods.
+    WorkloadJobs {
+        subject_text: "the test workload",
+        name: "jobs.workload", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
+        config_prerequisite: ProbeConfigPrerequisite::KubernetesObjectAccess,
+        interval: ms(120_000), timeout: ms(180_000), empty_probe_data: || ProbeData::Jobs(Vec::new()),
+    }
 }
 
 impl ProbeKind {

@@ -13,7 +13,10 @@ pub enum TlsFault {
     /// servers with the same text have certificates of the same CA.
     UnknownAuthority(String),
     /// The server's certificate is for another address.
-    NameMismatch,
+    NameMismatch {
+        /// The DNS names in the certificate. Bounded by the probe.
+        names: Vec<String>,
+    },
     /// The server ended the handshake with this alert.
     HandshakeAlert(u8),
     /// Anything else.

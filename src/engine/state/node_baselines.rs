@@ -1,6 +1,6 @@
 //! What each node used to be, and how reliably defib reaches it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::observation::{
@@ -9,7 +9,7 @@ use crate::observation::{
 use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
-/// The kubelet replaces a pod's token within this time, so replaced keys stop mattering then.
+/// The kubelet replaces a pod's token within this time, so replaced keys and issuers stop mattering then.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Connection timeouts that last longer are an outage of the node or of its link, not lost packets.
 const MAX_DROPOUT: Duration = Duration::from_secs(4);
@@ -17,10 +17,32 @@ const MAX_DROPOUTS: usize = 16;
 /// A node lets defib log in within this time after its network is up.
 const MAX_BOOT_TIME: Duration = Duration::from_secs(120);
 
+/// The keys, issuers or audiences that an API server has accepted without a break.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AcceptedValues {
+    pub(crate) values: Vec<String>,
+    /// When it last had one of them.
+    confirmed_at: MonotonicTime,
+}
+
+impl AcceptedValues {
+    fn record(&mut self, current: &[String], at: MonotonicTime) {
+        if !self.are_replaced_by(current) || at.duration_since(self.confirmed_at) >= TOKEN_LIFETIME {
+            *self = AcceptedValues { values: current.to_vec(), confirmed_at: at };
+        }
+    }
+
+    /// Whether the tokens that pods may still have are no longer valid.
+    pub(crate) fn are_replaced_by(&self, current: &[String]) -> bool {
+        are_disjoint(&self.values, current)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeBaseline {
-    /// The service account keys that the API server has had without a break, and when it last had one of them.
-    pub(crate) service_account_keys: (Vec<String>, MonotonicTime),
+    pub(crate) service_account_keys: AcceptedValues,
+    /// By flag.
+    pub(crate) token_flags: BTreeMap<String, AcceptedValues>,
     pub(crate) has_reported_own_hostname: bool,
     /// Since when the node has reported the VIP on a network interface.
     pub(crate) holds_vip_since: Option<MonotonicTime>,
@@ -44,10 +66,12 @@ impl NodeBaselines {
         let at = observation.finished_at;
         match &observation.outcome {
             ProbeOutcome::Succeeded(ProbeData::ServiceAccountKeys(keys)) => {
-                let (known, confirmed_at) = &mut self.0.get_or_default(node).service_account_keys;
-                if !are_disjoint(known, &keys.key_ids) || at.duration_since(*confirmed_at) >= TOKEN_LIFETIME {
-                    known.clone_from(&keys.key_ids);
-                    *confirmed_at = at;
+                self.0.get_or_default(node).service_account_keys.record(&keys.key_ids, at)
+            }
+            ProbeOutcome::Succeeded(ProbeData::NodeConsistency(consistency)) => {
+                let known = &mut self.0.get_or_default(node).token_flags;
+                for (flag, values) in &consistency.token_flags {
+                    known.entry(flag.clone()).or_default().record(values, at);
                 }
             }
             ProbeOutcome::Succeeded(ProbeData::MachineIdentity(identity)) => {

@@ -16,15 +16,16 @@ use std::time::Duration;
 use self::change_tracker::ChangeTracker;
 use self::latest_results::LatestResults;
 use crate::observation::{
-    APISERVER_POD_NAME, ClusterApiState, DiskError, FromProbeData, LifecycleStage, MachineReplacement, NodeName,
-    NodeProgram, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, ServiceState, VmState,
-    VmStopInitiator,
+    APISERVER_POD_NAME, ClusterApiState, ControlPlaneObjects, DiskError, FromProbeData, LifecycleStage,
+    MachineReplacement, NodeConsistency, NodeName, NodeProgram, Observation, PodContainer, ProbeData, ProbeKind,
+    ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
 use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
 use crate::state::apiserver_exits::ApiserverExits;
 use crate::state::apiserver_failures::ApiserverFailures;
 use crate::state::counter_streaks::CounterStreaks;
+use crate::state::denials::Denials;
 use crate::state::etcd_data_history::EtcdDataHistory;
 use crate::state::etcd_member_liveness::MemberLivenessTracker;
 use crate::state::etcd_membership::EtcdMembership;
@@ -77,6 +78,9 @@ pub struct ObservationStore {
     pub(crate) apiserver_failures: ApiserverFailures,
     pub(crate) counter_streaks: CounterStreaks,
     pub(crate) node_baselines: NodeBaselines,
+    pub(crate) denials: Denials,
+    /// When a control plane container was last seen to have started, exited or been replaced.
+    pub(crate) containers_changed_at: Option<MonotonicTime>,
     /// The programs of each node that exited because of a setting that has not changed since, with their errors.
     pub(crate) rejected_settings: NodeMap<Vec<(NodeProgram, String)>>,
     /// When each machine was last seen shutting down on purpose: according to its stage, or because an operator stopped
@@ -148,6 +152,9 @@ impl ObservationStore {
             return self.replace_latest(observation);
         }
         let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);
+        if known.is_some_and(|known| have_containers_changed(&known.outcome, &observation.outcome)) {
+            self.containers_changed_at = Some(observation.finished_at);
+        }
         if let ProbeTarget::Node(_, node) = &observation.target
             && let ProbeOutcome::Succeeded(probe_data) = &observation.outcome
         {
@@ -320,6 +327,9 @@ impl ObservationStore {
                 let state = ClusterApiState { replacement_reason: replacement, ..state.clone() };
                 self.cluster_api.insert(node.clone(), (state, at.into()));
             }
+            ProbeData::Counters(sample) if !sample.period.is_zero() => {
+                self.denials.record_count(sample.denied_requests, at)
+            }
             ProbeData::ApiserverVersion(version) => self.platform_from_version = Platform::from_version(version),
             ProbeData::MachineIdentity(identity) if !identity.has_hostname_of_node(node) => {
                 self.last_unexpected_hostname_by_node.insert(node.clone(), (identity.host_name.clone(), at.into()));
@@ -375,12 +385,41 @@ impl ObservationStore {
         T::from_data(data)
     }
 
+    /// Returns a token flag of which the node's API server has lately replaced every value, and the earlier values.
+    pub(crate) fn replaced_token_flag(&self, node: &NodeName) -> Option<(&String, &[String])> {
+        let current = &self.latest_node_data::<NodeConsistency>(node)?.token_flags;
+        let mut flags = self.node_baselines.get(node)?.token_flags.iter();
+        // In reverse, the issuer comes before the audiences, which default to it.
+        let (flag, earlier) =
+            flags.rfind(|(flag, earlier)| current.get(*flag).is_some_and(|values| earlier.are_replaced_by(values)))?;
+        Some((flag, &earlier.values))
+    }
+
     /// Iterates over the latest observations, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Observation> {
         self.latest_by_node
             .values()
             .chain([&self.latest_for_vip, &self.latest_for_cluster])
             .flat_map(LatestResults::values)
+    }
+}
+
+fn have_containers_changed(earlier: &ProbeOutcome, later: &ProbeOutcome) -> bool {
+    let (ProbeOutcome::Succeeded(earlier), ProbeOutcome::Succeeded(later)) = (earlier, later) else { return false };
+    match (earlier, later) {
+        (ProbeData::NodeContainers(earlier), ProbeData::NodeContainers(later)) => {
+            let is_component =
+                |container: &&PodContainer| container.is_running && NodeProgram::from_name(&container.name).is_some();
+            earlier.iter().filter(is_component).ne(later.iter().filter(is_component))
+        }
+        (ProbeData::ControlPlaneObjects(earlier), ProbeData::ControlPlaneObjects(later)) => {
+            let states = |objects: &ControlPlaneObjects| {
+                let pods = objects.kubelets.values().flat_map(|kubelet| &kubelet.mirror_pods);
+                Vec::from_iter(pods.map(|pod| (pod.restart_count, pod.is_ready)))
+            };
+            states(earlier) != states(later)
+        }
+        _ => false,
     }
 }
 

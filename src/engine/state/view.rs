@@ -4,6 +4,7 @@
 //! Interpreting the observations is left to the rules.
 
 mod etcd;
+mod jobs;
 mod power;
 mod settling;
 mod topology;

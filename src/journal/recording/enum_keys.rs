@@ -10,9 +10,9 @@ use defib_engine::interface::record::StepOutcome;
 use defib_engine::interface::settings::{Datastore, NodeRoles, OperatingMode, VipProvider};
 use defib_engine::observation::{
     BackupVerdict, ClusterUid, ConsumedResource, CountedObjects, CounterKind, DefibLocation, ErrorClass, ExitCause,
-    KernelLogFaultKind, LogLevel, MachineReplacement, NodeAccessLevel, NodeProgram, OomScope, PodStartFailureKind,
-    ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ProcessEnd, SettingName,
-    TimeoutStage, TlsFault, TlsServer, UnknownStateCause, VmPermissions, VmState,
+    Job, JobOutcome, KernelLogFaultKind, LogLevel, MachineReplacement, NodeAccessLevel, NodeProgram, OomScope,
+    PodStartFailureKind, ProbeAccessRoute, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeTarget, ProcessEnd,
+    SettingName, TimeoutStage, TlsFault, TlsServer, UnknownStateCause, VmPermissions, VmState,
 };
 use defib_engine::platform::Platform;
 use defib_engine::safety::blocking_evidence::FactKind;
@@ -93,6 +93,9 @@ variants! {
         NodeCounters: "NodeCounters",
         DatastoreCompaction: "DatastoreCompaction",
         Power: "Power",
+        ClientJobs: "ClientJobs",
+        TokenJob: "TokenJob",
+        WorkloadJobs: "WorkloadJobs",
     }
     TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
     ProbeFailure {
@@ -111,7 +114,7 @@ variants! {
         Expired(at: "at"): "Expired",
         NotYetValid(from: "from"): "NotYetValid",
         UnknownAuthority(name: "name"): "UnknownAuthority",
-        NameMismatch: "WrongName",
+        NameMismatch { names: "names" or Vec::new() }: "WrongName",
         HandshakeAlert(code: "code"): "Alert",
         Other: "Other",
     }
@@ -152,6 +155,21 @@ variants! {
         NodeConsistency(data: "facts"): "NodeConsistency",
         DatastoreCompaction(data: "facts"): "DatastoreCompaction",
         Power(data: "facts"): "Power",
+        Jobs(data: "facts"): "Jobs",
+    }
+    Job {
+        AcceptClients: "AcceptClients",
+        AcceptTokens: "AcceptTokens",
+        Write: "Write",
+        Reconcile: "Reconcile",
+        Schedule: "Schedule",
+        ServeApis: "ServeApis",
+    }
+    JobOutcome {
+        Done(duration: "took"): "Done",
+        Missed(miss: "miss"): "Missed",
+        NotSetUp: "NotSetUp",
+        NotTested(reason: "reason"): "NotTested",
     }
     VmState {
         Running: "Running",

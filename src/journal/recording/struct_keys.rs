@@ -15,12 +15,12 @@ use defib_engine::observation::{
     ConfigSummary, Consumers, ContainerExit, ControlPlaneObjects, CounterIncrease, CounterSample, CpuTimes,
     CrashLoopBackOff, CredentialInfo, DefibSubsystemHealth, DiskError, DiskStats, EtcdDataVersion, EtcdMember,
     EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask, HypervisorHost,
-    KernelLog, KernelLogFault, KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage, LogSummary,
-    MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeConsistency, NodeLeases, NodeService,
-    NodeServices, NodeSetting, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure, PowerState,
-    ProbeKind, ProcessExit, ReceivedLogsSummary, ResourceUsage, ServerCertificate, ServiceAccountKeys, SnapshotInfo,
-    SnapshotStatus, StartedHostTask, SwapStatus, VipStatus, VirtualMachine, VmPermissions, WorkerNode, WorkerPool,
-    WorkerTalosReport, WorkerVm,
+    JobMiss, JobResult, KernelLog, KernelLogFault, KubeletLog, KubeletReport, LeaderElectionLeases, LogMessage,
+    LogSummary, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeConsistency, NodeLeases,
+    NodeService, NodeServices, NodeSetting, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure,
+    PowerState, ProbeKind, ProcessExit, ReceivedLogsSummary, ResourceUsage, ServerCertificate, ServiceAccountKeys,
+    SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus, VirtualMachine, VmPermissions, WorkerNode,
+    WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -385,7 +385,14 @@ fields! {
         checksum: "checksum",
         modified_age: "modified_age",
     }
-    CounterSample { period: "period", increases: "increases", largest_resources: "largest_resources" or Vec::new() }
+    CounterSample {
+        period: "period",
+        increases: "increases",
+        largest_resources: "largest_resources" or Vec::new(),
+        denied_requests: "denied_requests" or 0,
+    }
+    JobResult { job: "job", program: "program", node: "node", outcome: "outcome" }
+    JobMiss { count: "count", age: "age", detail: "detail", failure: "failure" }
     CounterIncrease { kind: "kind", subject: "subject", amount: "amount", total: "total" }
     ServiceAccountKeys { key_ids: "key_ids" }
     CompactionProgress { retained_revisions: "retained_revisions", overdue_for: "overdue_for" }

@@ -132,7 +132,7 @@ fn hypervisor_events() -> Vec<EngineEvent> {
 }
 
 /// Probe results for a snapshot directory, a log listener and subsystem health, which the simulation does not produce.
-fn optional_probe_events() -> [EngineEvent; 10] {
+fn optional_probe_events() -> [EngineEvent; 13] {
     use defib_engine::observation::{
         CompactionProgress, DefibSubsystemHealth, Observation, PowerState, ProbeAccessRoute, ProbeOutcome, ProbeTarget,
         ReceivedLogsSummary, SnapshotInfo, SnapshotStatus,
@@ -181,6 +181,9 @@ fn optional_probe_events() -> [EngineEvent; 10] {
         (ProbeKind::ControlPlaneObjects, control_plane_objects()),
         (ProbeKind::NodeCounters, counters()),
         (ProbeKind::NodeConsistency, consistency()),
+        (ProbeKind::ClientJobs, jobs()),
+        (ProbeKind::TokenJob, jobs()),
+        (ProbeKind::WorkloadJobs, jobs()),
     ]
     .map(|(kind, data)| {
         let target = ProbeTarget::WholeCluster(SIMULATED_CLUSTER_NAME.to_owned());
@@ -203,7 +206,18 @@ fn counters() -> ProbeData {
         period: std::time::Duration::from_secs(10),
         increases,
         largest_resources: vec![("events".to_owned(), 7)],
+        denied_requests: 4,
     })
+}
+
+fn jobs() -> ProbeData {
+    use defib_engine::observation::{Job, JobMiss, JobOutcome, JobResult, ProbeFailure, TlsFault};
+    let age = std::time::Duration::from_secs(61);
+    let failure = ProbeFailure::Tls { fault: TlsFault::NameMismatch { names: vec!["cp1".into()] }, detail: "a".into() };
+    let miss = JobOutcome::Missed(JobMiss { count: 2, age, detail: "b".into(), failure: Some(failure) });
+    let outcomes = [miss, JobOutcome::Done(age), JobOutcome::NotSetUp, JobOutcome::NotTested("c".into())];
+    let result = |(job, outcome): (&Job, JobOutcome)| JobResult::new(*job, Some(&"cp2".to_owned()), outcome);
+    ProbeData::Jobs(Job::ALL.iter().zip(outcomes.into_iter().cycle()).map(result).collect())
 }
 
 fn consistency() -> ProbeData {

@@ -80,6 +80,9 @@ pub struct ClusterStateJson {
     /// The open findings, lowest layer first.
     #[serde(rename = "findings")]
     pub open_findings: Vec<OpenFindingJson>,
+    /// The jobs of the control plane. Empty without a Kubernetes credential, and for a state from the journal.
+    #[serde(default)]
+    pub jobs: Vec<super::JobJson>,
     /// The metrics of each node. A null value is unknown.
     #[serde(default)]
     #[serde(rename = "figures")]
@@ -408,6 +411,7 @@ impl ClusterStateJson {
             root_cause: None,
             incidents: Vec::new(),
             open_findings: Vec::new(),
+            jobs: Vec::new(),
             node_metrics: BTreeMap::new(),
             workers: None,
             backups: None,
@@ -457,6 +461,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         open_findings: findings_to_json(&status.findings, status.evaluated_at, |finding| {
             super::headline::next_steps_unless_risk_has_cleared(context, status, finding)
         }),
+        jobs: super::jobs::jobs_to_json(status),
         node_metrics: super::node_metrics::metrics_by_node(status),
         workers: status.workers.as_ref().and_then(super::WorkersJson::from_worker_pool),
         backups: (status.backups.as_ref())

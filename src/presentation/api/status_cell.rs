@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use defib_engine::diagnosis::{self, Component};
+use defib_engine::diagnosis::{self, Component, FailureMode};
 use defib_engine::finding::{NodeImpact, Severity, StackLayer};
 
 use super::{
@@ -118,7 +118,10 @@ impl ClusterStateJson {
         let findings = self.open_findings.iter().filter(|finding| is_about(&finding.key.finding));
         let levels = findings.filter_map(|finding| Some((finding_level(finding)?, finding)));
         if let Some((level, finding)) = levels.max_by_key(|(level, _)| *level) {
-            let label = if finding.key.scope == CLUSTER_SCOPE { "down" } else { "restarting" };
+            let runs =
+                diagnosis::find_rule(&finding.key.finding).filter(|rule| rule.failure_mode != FailureMode::Exited);
+            let own_label = runs.and_then(|rule| rule.label());
+            let label = if finding.key.scope == CLUSTER_SCOPE { own_label.unwrap_or("down") } else { "restarting" };
             return StatusCell::new(
                 level,
                 if finding.is_flapping_and_currently_clear { "flapping" } else { label },

@@ -73,6 +73,11 @@ impl ClusterStateJson {
         if let Some(note) = &self.summary_omitted_from_status_line() {
             page.push_with_hanging_indent(&with_label("note", note, invocation), TEXT_COLUMN);
         }
+        if self.headline.health_level == HealthLevel::Healthy {
+            for note in self.unchecked_job_notes() {
+                page.push_with_hanging_indent(&with_label("note", &note, invocation), TEXT_COLUMN);
+            }
+        }
         if let Some(affected) = &self.headline.impact {
             page.push_with_hanging_indent(&with_label("impact", affected, invocation), TEXT_COLUMN);
         }
@@ -400,6 +405,9 @@ pub fn render_status_screen(
 ) -> Vec<String> {
     let mut page = TerminalPage::new(max_lines);
     state.push_header(invocation, &mut page);
+    if matches!(state.headline.health_level, HealthLevel::Healthy | HealthLevel::Risk) {
+        page.push_table_alternatives(vec![Vec::from_iter(state.job_row())]);
+    }
     push_notices(notices, invocation, &mut page);
     if let Some(plan) = &state.etcd_restore_plan {
         let hint = match plan.source_node {

@@ -89,7 +89,8 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
             (TlsFault::UnknownAuthority(String::new()), "the server certificate is signed by an unknown CA".to_owned())
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            (TlsFault::NameMismatch, "the server certificate is not valid for this address".to_owned())
+            let fault = TlsFault::NameMismatch { names: presented_dns_names(error) };
+            (fault, "the server certificate is not valid for this address".to_owned())
         }
         CertificateError::Other(OtherError(error)) if error.is::<UnknownCaError>() => {
             let name = error.downcast_ref().map_or_else(String::new, |UnknownCaError(name)| name.clone());
@@ -102,6 +103,14 @@ fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
         error => (TlsFault::Other, describe_other_certificate_error(error).to_owned()),
     };
     ProbeFailure::Tls { fault, detail: sanitize_server_text(&text) }
+}
+
+/// rustls lists each name as `DnsName("cp1")`.
+fn presented_dns_names(error: &CertificateError) -> Vec<String> {
+    const MAX_NAMES: usize = 32;
+    let CertificateError::NotValidForNameContext { presented, .. } = error else { return Vec::new() };
+    let names = presented.iter().filter_map(|name| name.strip_prefix("DnsName(\"")?.strip_suffix("\")"));
+    names.take(MAX_NAMES).map(sanitize_server_text).collect()
 }
 
 fn describe_other_certificate_error(error: &CertificateError) -> &'static str {

@@ -72,6 +72,7 @@ const SYNONYMS: &[(&[&str], &[Synonym])] = &[
             ("tls expired {time} before", "tls ended {time} before"),
             ("tls unknown CA {text}", "tls of {text}"),
             ("tls hostname mismatch", "tls wrong name"),
+            ("tls hostname mismatch {text}", "tls wrong name {text}"),
             ("intermittently {response}", "by turns {response}"),
         ],
     ),

@@ -11,6 +11,7 @@ mod credentials;
 mod explanation_checker;
 mod hypervisor;
 mod input_synonyms;
+mod jobs;
 mod leases;
 mod logs;
 mod metrics;

@@ -31,6 +31,7 @@ pub(super) struct SimNodeFunction {
     rates: Vec<(CounterIncrease, MonotonicTime)>,
     /// The last reads of the API server's counters and of the node's.
     read_at: [Cell<Option<MonotonicTime>>; 2],
+    denies_requests: bool,
     key_ids: Option<Vec<String>>,
     consistency: NodeConsistency,
     is_reported_off: bool,
@@ -43,7 +44,8 @@ impl SimNodeFunction {
     pub(super) fn apply_clause(&mut self, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let to_strings = |words: &[&str]| Vec::from_iter(words.iter().map(ToString::to_string));
         match &Vec::from_iter(clause.split(' '))[..] {
-            ["normal"] => self.rates.clear(),
+            ["normal"] => (self.rates, self.denies_requests) = Default::default(),
+            ["denials"] => self.denies_requests = true,
             ["agrees"] => *self = SimNodeFunction { read_at: self.read_at.clone(), ..SimNodeFunction::default() },
             ["takes", time] => self.fence_latency = parse_duration(time)?,
             ["reports", state @ ("on" | "off")] => self.is_reported_off = *state == "off",
@@ -114,6 +116,7 @@ impl SimNodeFunction {
         };
         CounterSample {
             largest_resources: Vec::new(),
+            denied_requests: if self.denies_requests && !is_of_node { 20 } else { 0 },
             period: now.duration_since(previous.unwrap_or(now)),
             increases: self.rates.iter().filter(is_read).map(increase).collect(),
         }

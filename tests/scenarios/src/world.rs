@@ -20,6 +20,7 @@ use super::api_objects::SimApiObjects;
 use super::component_evidence::SimLogsAndConfigs;
 use super::credentials::{self, CREDENTIAL_NAMES, CredentialSet};
 use super::hypervisor::SimHypervisors;
+use super::jobs::SimJobs;
 use super::leases::SimNodeLeases;
 use super::node::SimNode;
 use super::probe_response::{SimResponse, parse_response};
@@ -53,6 +54,7 @@ pub(crate) struct ScenarioWorld {
     pub(super) is_quorum_lost: bool,
     pub(super) node_leases: SimNodeLeases,
     workers: SimWorkers,
+    jobs: SimJobs,
     pub(super) api_objects: SimApiObjects,
     is_defib_isolated: bool,
     vip_holder: NodeName,
@@ -84,6 +86,7 @@ impl ScenarioWorld {
             is_quorum_lost: false,
             node_leases: SimNodeLeases { total_count: 6, ..SimNodeLeases::default() },
             workers: SimWorkers::default(),
+            jobs: SimJobs::default(),
             api_objects: SimApiObjects::default(),
             is_defib_isolated: false,
             vip_holder: nodes.iter().find(|node| topology.runs_apiserver(node)).cloned().unwrap_or_default(),
@@ -107,6 +110,7 @@ impl ScenarioWorld {
         self.node_leases.stopped_count = 0;
         self.node_leases.renewal_stopped_at_by_node.clear();
         self.workers = SimWorkers::default();
+        self.jobs = SimJobs::default();
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         self.hypervisors = SimHypervisors::new(&nodes);
         self.nodes.values_mut().for_each(SimNode::heal);
@@ -125,6 +129,8 @@ impl ScenarioWorld {
         let (plain, quoted) = clauses.split_at(quoted.unwrap_or(clauses.len()));
         for clause in plain.split(',').chain([quoted]).map(str::trim).filter(|clause| !clause.is_empty()) {
             let is_recognized = match subject.split_once(' ') {
+                None if subject == "jobs" => self.jobs.apply_clause(None, clause)?,
+                Some((node, "jobs")) => self.jobs.apply_clause(Some(node), clause)?,
                 None | Some(("node", "leases")) => self.set_cluster_wide(subject, clause, now)?,
                 // `our` means defib's own. Its `safety nets` are subsystems such as alerting.
                 Some(("our", "snapshots")) => self.set_snapshots(clause, now)?,
@@ -277,8 +283,9 @@ impl ScenarioWorld {
             |node: &SimNode| node.is_unreachable || node.state_overrides.drops_probe_by_packet_loss(kind, sent_at);
         let unreachable =
             self.is_defib_isolated || dialed_node.is_some_and(|node| self.nodes.get(node).is_none_or(is_lost));
+        let needs_ready_apiserver = kind.spec().config_prerequisite == ProbeConfigPrerequisite::KubernetesObjectAccess;
         let response = match target {
-            _ if kind == ProbeKind::ControlPlaneObjects && self.api_objects.lacks_ready_apiserver(self) => {
+            _ if needs_ready_apiserver && self.api_objects.lacks_ready_apiserver(self) => {
                 SimResponse::Fails(ProbeFailure::ConnectionRefused)
             }
             ProbeTarget::WholeCluster(_) => SimResponse::Healthy,
@@ -332,8 +339,11 @@ impl ScenarioWorld {
             SimResponse::Healthy | SimResponse::AlternatesWithHealthy(_) => {
                 let fenced = target.node().filter(|_| kind == ProbeKind::Power).and_then(|node| self.nodes.get(node));
                 let latency = RESPONSE_LATENCY + fenced.map_or(Duration::ZERO, |node| node.function.fence_latency);
-                let read_time =
-                    if kind == ProbeKind::ControlPlaneObjects { self.api_objects.latency } else { Duration::ZERO };
+                let read_time = if kind == ProbeKind::ControlPlaneObjects {
+                    self.api_objects.latency
+                } else {
+                    self.jobs.latency(kind)
+                };
                 (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), latency + read_time)
             }
             SimResponse::NameNotResolved => {
@@ -412,6 +422,9 @@ impl ScenarioWorld {
                 ..VipStatus::default()
             }),
             (_, ProbeKind::ControlPlaneObjects) => self.api_objects.probe_data(self, sent_at),
+            (_, ProbeKind::ClientJobs | ProbeKind::TokenJob | ProbeKind::WorkloadJobs) => {
+                self.jobs.probe_data(kind, sent_at)
+            }
             (ProbeTarget::Node(_, node), ProbeKind::ComponentReport) => {
                 let mut report = self.logs_and_configs.report(node, self.ssh_platform.is_none(), sent_at);
                 let booted_at =

@@ -248,7 +248,7 @@ async fn rejected_or_expired_credential_is_unknown() {
 async fn verifies_the_server_by_its_name_and_a_node_by_any_known_name() {
     let fixture = KubeconfigFixture::new();
     let is_name_mismatch = |error: ProbeError| {
-        matches!(error, ProbeError::ServerFailed(ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }))
+        matches!(error, ProbeError::ServerFailed(ProbeFailure::Tls { fault: TlsFault::NameMismatch { .. }, .. }))
     };
     for (name, is_valid_server, is_valid_node) in
         [("cp.example", true, true), ("127.0.0.1", false, true), ("kubernetes", false, true), ("other", false, false)]

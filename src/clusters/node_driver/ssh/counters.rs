@@ -73,7 +73,7 @@ impl NodeCounterTracker {
         }
         increases.retain(|increase| increase.amount > 0);
         increases.truncate(MAX_INCREASES);
-        CounterSample { period, increases, largest_resources: Vec::new() }
+        CounterSample { period, increases, ..CounterSample::default() }
     }
 }
 

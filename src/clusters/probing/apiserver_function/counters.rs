@@ -1,6 +1,7 @@
 //! Reduces an API server's metrics to the increases of a few counters.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use defib_engine::observation::{ConsumedResource, CounterIncrease, CounterKind, CounterSample};
@@ -17,13 +18,14 @@ const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total
 const WEBHOOK_REJECTIONS: &str = "apiserver_admission_webhook_rejection_count";
 const THROTTLED_REQUESTS: &str = "apiserver_flowcontrol_rejected_requests_total";
 const OUTBOUND_REQUESTS: &str = "rest_client_requests_total";
+const AUTHORIZATIONS: &str = "authorization_attempts_total";
 const START_TIME: &str = "process_start_time_seconds";
 const STORED_OBJECTS: &str = "apiserver_storage_objects";
 const DATASTORE_SECONDS: &str = "etcd_request_duration_seconds_sum";
 const DATASTORE_CALLS: &str = "etcd_request_duration_seconds_count";
 /// The metrics about the datastore come first in [`METRIC_NAMES`].
 pub(super) const DATASTORE_METRIC_COUNT: usize = 2;
-pub(super) static METRIC_NAMES: [&str; 11] = [
+pub(super) static METRIC_NAMES: [&str; 12] = [
     DATASTORE_SECONDS,
     DATASTORE_CALLS,
     STORED_OBJECTS,
@@ -34,6 +36,7 @@ pub(super) static METRIC_NAMES: [&str; 11] = [
     WEBHOOK_REJECTIONS,
     THROTTLED_REQUESTS,
     OUTBOUND_REQUESTS,
+    AUTHORIZATIONS,
     START_TIME,
 ];
 
@@ -47,6 +50,7 @@ enum CounterKey {
     Reported(CounterKind, String),
     /// Responses with status 429 or a server error, as a watch cache that cannot fill causes.
     UnservedRequests,
+    DeniedRequests,
 }
 
 /// The amount and the total of each counter.
@@ -54,11 +58,14 @@ pub(super) struct Scrape {
     reading: CounterReading<CounterKey, 2>,
     start_time_s: u64,
     largest_resources: Vec<(String, u64)>,
+    /// The addresses at which the API server calls itself. It sends a webhook nothing but POST requests.
+    own_hosts: BTreeSet<String>,
 }
 
 impl Scrape {
     pub(super) fn new() -> Scrape {
-        Scrape { reading: CounterReading::new(), start_time_s: 0, largest_resources: Vec::new() }
+        let (largest_resources, own_hosts) = Default::default();
+        Scrape { reading: CounterReading::new(), start_time_s: 0, largest_resources, own_hosts }
     }
 
     pub(super) fn add(&mut self, sample: &PrometheusSample<'_>) {
@@ -99,7 +106,11 @@ impl Scrape {
                 let code = label("code");
                 let has_failed = code == "<error>" || code.starts_with('5');
                 add(CounterKind::OutboundCalls, &label("host"), has_failed);
+                if label("method") == "GET" && self.own_hosts.len() < MAX_SUBJECTS_PER_KIND {
+                    self.own_hosts.insert(label("host").into_owned());
+                }
             }
+            AUTHORIZATIONS if label("result") != "allowed" => self.reading.add(CounterKey::DeniedRequests, [count; 2]),
             REQUESTS | REQUEST_SECONDS | TIMED_REQUESTS if label("component") == "apiserver" => {
                 self.add_requests(sample)
             }
@@ -155,10 +166,17 @@ impl CounterTracker {
         }
         let (period, deltas) = self.deltas.advance(scrape.reading, now);
         let mut has_unserved_requests = false;
+        let mut denied_requests = 0;
         let mut increases = Vec::new();
         for (key, [amount, total]) in deltas.into_entries().filter(|(_, [amount, _])| *amount > 0) {
             match key {
                 CounterKey::UnservedRequests => has_unserved_requests = true,
+                CounterKey::DeniedRequests => denied_requests = amount,
+                // A request that fails before its handler, as in the audit log, is in no other counter.
+                CounterKey::Reported(CounterKind::OutboundCalls, host) if scrape.own_hosts.contains(&host) => {
+                    let subject = "the API server from itself".to_owned();
+                    increases.push(CounterIncrease { kind: CounterKind::ServerErrors, subject, amount, total });
+                }
                 CounterKey::Reported(kind, subject) => {
                     increases.push(CounterIncrease { kind, subject: sanitize_server_text(&subject), amount, total });
                 }
@@ -171,7 +189,7 @@ impl CounterTracker {
         increases.sort_by_key(|increase| (increase.kind, !increase.is_abnormal(period), Reverse(increase.amount)));
         let by_kind = increases.chunk_by(|left, right| left.kind == right.kind);
         let increases = by_kind.flat_map(|of_kind| of_kind.iter().take(MAX_SUBJECTS_PER_KIND)).cloned().collect();
-        CounterSample { period, increases, largest_resources: scrape.largest_resources }
+        CounterSample { period, increases, largest_resources: scrape.largest_resources, denied_requests }
     }
 }
 
@@ -222,6 +240,11 @@ mod tests {
                 format!(r#"{OUTBOUND_REQUESTS}{{code="<error>",host="auth:443"}} N"#),
                 CounterKind::OutboundCalls,
                 "auth:443",
+            ),
+            (
+                format!(r#"{OUTBOUND_REQUESTS}{{code="500",host="[::1]:6443",method="GET"}} N"#),
+                CounterKind::ServerErrors,
+                "the API server from itself",
             ),
             (format!(r#"{THROTTLED_REQUESTS}{{flow_schema="batch"}} N"#), CounterKind::Throttling, "batch"),
             (requests(REQUEST_SECONDS, "LIST", "pods", 200), CounterKind::RequestTime, "list pods"),

@@ -15,12 +15,12 @@ const CONTROL_PLANE_CONTAINERS: [&str; 4] =
     ["etcd", APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME];
 
 #[derive(Debug, Deserialize)]
-pub(super) struct ObjectList<T> {
+pub(in crate::probing) struct ObjectList<T> {
     items: Option<Vec<T>>,
 }
 
 impl<T> ObjectList<T> {
-    pub(super) fn into_items(self) -> Vec<T> {
+    pub(in crate::probing) fn into_items(self) -> Vec<T> {
         self.items.unwrap_or_default()
     }
 }
@@ -28,7 +28,7 @@ impl<T> ObjectList<T> {
 /// An RFC 3339 time on the clock of the object's writer. Holds `None` for null and for other text.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(from = "Option<String>")]
-pub(super) struct ApiTime(pub(super) Option<SystemTime>);
+pub(in crate::probing) struct ApiTime(pub(in crate::probing) Option<SystemTime>);
 
 impl From<Option<String>> for ApiTime {
     fn from(text: Option<String>) -> ApiTime {
@@ -37,7 +37,7 @@ impl From<Option<String>> for ApiTime {
 }
 
 /// Returns the time from `earlier` to `later`, or zero if `later` is before `earlier`.
-pub(super) fn time_between(earlier: SystemTime, later: SystemTime) -> Duration {
+pub(in crate::probing) fn time_between(earlier: SystemTime, later: SystemTime) -> Duration {
     later.duration_since(earlier).unwrap_or_default()
 }
 

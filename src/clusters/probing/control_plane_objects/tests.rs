@@ -1,7 +1,7 @@
 //! Tests the probe against an API server on loopback. The objects are abridged responses of a kubeadm cluster.
 
 use defib_config::{ClusterConfig, NodeConfig};
-use defib_engine::observation::{MirrorPod, PodExit, ProbeTarget};
+use defib_engine::observation::{MirrorPod, PodExit, ProbeFailure, ProbeKind, ProbeTarget};
 use defib_system::clock::Clock;
 use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
 use serde_json::{Value, json};

@@ -10,8 +10,8 @@ use defib_config::Config;
 use defib_engine::finding::Severity;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::event::EngineEvent;
-use defib_engine::interface::status::ClusterStatus;
-use defib_engine::observation::{ClusterId, Observation, ProbeConfigPrerequisite, ProbeData, ProbeOutcome};
+use defib_engine::interface::status::{ClusterStatus, JobState};
+use defib_engine::observation::{ClusterId, Job, Observation, ProbeConfigPrerequisite, ProbeData, ProbeOutcome};
 use defib_engine::playbook::Playbook;
 use defib_engine::state::store::FIRST_LOOK;
 use defib_engine::time::MonotonicTime;
@@ -44,17 +44,10 @@ pub(in crate::cli) async fn fetch_daemon_states(config: &Config) -> Vec<ClusterS
     response.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-/// Returns each cluster's failures in defib's own subsystems: notifications, and the API fallback, a proxy that keeps
-/// the API servers reachable without the VIP. Only a running daemon can report them.
-async fn fetch_failed_subsystems(config: &Config) -> BTreeMap<ClusterId, String> {
-    let mut failed_subsystems = BTreeMap::new();
-    for state in fetch_daemon_states(config).await {
-        let broken = state.open_findings.into_iter().find(api::OpenFindingJson::is_known_only_to_daemon);
-        if let Some(finding) = broken {
-            failed_subsystems.insert(state.cluster, finding.evidence);
-        }
-    }
-    failed_subsystems
+/// Returns the failure in defib's own subsystems: notifications, and the API fallback, a proxy that keeps the API
+/// servers reachable without the VIP. Only a running daemon can report it.
+fn failed_subsystems(state: &ClusterStateJson) -> Option<&String> {
+    state.open_findings.iter().find(|finding| finding.is_known_only_to_daemon()).map(|finding| &finding.evidence)
 }
 
 pub(in crate::cli) async fn probe_and_diagnose_once(
@@ -78,12 +71,10 @@ pub(in crate::cli) struct ClusterChecker<'a> {
     /// The probes that the check waits for: those still to send, and those that were sent at a time.
     unsent: BTreeSet<Probe>,
     unanswered: BTreeMap<Probe, MonotonicTime>,
-    /// The engine's requests for component logs. Reading them burdens a node, so they wait for a finding.
+    /// The engine's requests for component logs. Reading them burdens a node, so they wait for a reason.
     postponed: BTreeSet<Probe>,
-    /// The reads of logs that have failed, and were given a second try.
-    repeated: BTreeSet<Probe>,
     latest: BTreeMap<Probe, Observation>,
-    failed_subsystems: BTreeMap<ClusterId, String>,
+    daemon_states: BTreeMap<ClusterId, ClusterStateJson>,
 }
 
 impl ClusterChecker<'_> {
@@ -113,9 +104,8 @@ impl ClusterChecker<'_> {
             unsent: BTreeSet::new(),
             unanswered: BTreeMap::new(),
             postponed: BTreeSet::new(),
-            repeated: BTreeSet::new(),
             latest: BTreeMap::new(),
-            failed_subsystems: BTreeMap::new(),
+            daemon_states: BTreeMap::new(),
         }
     }
 
@@ -125,7 +115,8 @@ impl ClusterChecker<'_> {
         let started_at = self.clock.monotonic_now();
         self.unsent.extend(self.configured_probes.iter().filter(|(_, kind)| !kind.runs_only_on_request()).cloned());
         self.send_probes();
-        self.failed_subsystems = fetch_failed_subsystems(self.config).await;
+        let states = fetch_daemon_states(self.config).await;
+        self.daemon_states = states.into_iter().map(|state| (state.cluster.clone(), state)).collect();
         let mut batch = Vec::new();
         while is_first && self.awaits_probes() && self.clock.monotonic_now() < started_at + FIRST_BATCH_TIME {
             batch.extend(self.receive_events(started_at + FIRST_BATCH_TIME).await);
@@ -178,16 +169,19 @@ impl ClusterChecker<'_> {
         for event in &mut events {
             let EngineEvent::ProbeCompleted(observation) = event else { continue };
             let probe = (observation.target.clone(), observation.kind);
-            if let ProbeOutcome::Succeeded(ProbeData::DefibSubsystems(health)) = &mut observation.outcome {
-                health.problems.extend(probe.0.cluster().and_then(|name| self.failed_subsystems.get(name)).cloned());
+            let daemon_state = probe.0.cluster().and_then(|name| self.daemon_states.get(name));
+            match (&mut observation.outcome, daemon_state) {
+                (ProbeOutcome::Succeeded(ProbeData::DefibSubsystems(health)), Some(state)) => {
+                    health.problems.extend(failed_subsystems(state).cloned())
+                }
+                (ProbeOutcome::Succeeded(ProbeData::Jobs(results)), Some(state)) => state.adopt_job_results(results),
+                _ => {}
             }
             if self.unanswered.get(&probe).is_some_and(|requested_at| observation.sent_at >= *requested_at) {
                 self.unanswered.remove(&probe);
             }
             if !observation.kind.runs_only_on_request() {
                 self.latest.insert(probe, observation.clone());
-            } else if matches!(observation.outcome, ProbeOutcome::Failed(_)) && self.repeated.insert(probe.clone()) {
-                self.unsent.insert(probe);
             }
             self.host_names.apply(observation);
         }
@@ -203,11 +197,16 @@ impl ClusterChecker<'_> {
                 self.postponed.insert(probe);
             }
         }
-        let has_finding = |(target, _): &Probe| {
-            let mut findings = self.status_of(target.cluster()).into_iter().flat_map(|status| &status.findings);
-            findings.any(|finding| finding.severity != Severity::Advice)
+        let needs_logs = |status: &ClusterStatus| {
+            // Without the daemon's test, only its log shows a scheduler that is denied everything.
+            let is_untested = |(job, state): &(Job, JobState)| {
+                *job == Job::Schedule && matches!(state, JobState::NotSetUp | JobState::NotChecked(_))
+            };
+            status.findings.iter().any(|finding| finding.severity != Severity::Advice)
+                || !self.awaits_probes() && status.jobs.iter().any(is_untested)
         };
-        let (due, postponed): (BTreeSet<_>, _) = self.postponed.iter().cloned().partition(has_finding);
+        let is_due = |(target, _): &Probe| self.status_of(target.cluster()).is_some_and(needs_logs);
+        let (due, postponed): (BTreeSet<_>, _) = self.postponed.iter().cloned().partition(is_due);
         self.postponed = postponed;
         self.unsent.extend(due);
         self.send_probes();
@@ -215,7 +214,7 @@ impl ClusterChecker<'_> {
 
     async fn print_warnings(&self) {
         // These failures are only risks, which the report omits if the screen is full.
-        for text in BTreeSet::from_iter(self.failed_subsystems.values()) {
+        for text in BTreeSet::from_iter(self.daemon_states.values().filter_map(failed_subsystems)) {
             print_error(&format!("warning: {text}"));
         }
         let observations = Vec::from_iter(self.latest.values().cloned());

@@ -4,14 +4,13 @@
 mod key_pair_files;
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use defib_clusters::certificate_authority::read_certificates_as_pem;
-use defib_clusters::client::kubectl::{KubectlClient, kubeconfig_files};
+use defib_clusters::client::kubectl::KubectlClient;
 use defib_clusters::credential_setup::verification::{AUTHENTICATION_ONLY_API_PATH, verify_certificate};
-use defib_clusters::credential_setup::{DEFIB_KUBERNETES_USER, cluster_identity, signing_request};
-use defib_config::{ClusterConfig, Config, KubeconfigSelection, KubernetesCredential, PemFilePaths};
+use defib_clusters::credential_setup::{DEFIB_KUBERNETES_USER, signing_request};
+use defib_config::{ClusterConfig, Config, KubernetesCredential, PemFilePaths};
 use defib_transport::certificate::{common_name, subject_organizations};
 use defib_transport::tls::{PemSource, TlsCredentialError};
 
@@ -19,21 +18,15 @@ use super::super::{
     CliExit, SYSTEM_CONFIG_PATH, build_tokio_runtime, defib_command_prefix, format_error_chain, print_error,
     print_line, print_wrapped_text, report_usage_error, select_cluster,
 };
+use super::admin_kubeconfig::{AdminKubeconfigArgs, apiserver_addresses, require_same_cluster};
 use super::certificate_request::{
-    CertificateArgs, MONITORING_GROUP, print_verification_failures, read_server_ca, report_credential_setup_error,
+    CertificateArgs, MONITORING_GROUP, print_verification_failures, report_credential_setup_error,
 };
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RenewArgs {
-    /// Cluster in defib.yaml (required if there are several)
-    #[arg(long, value_name = "NAME")]
-    cluster: Option<String>,
-    /// Path to an admin kubeconfig (default: KUBECONFIG, then ~/.kube/config)
-    #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
-    /// kubeconfig context to use (default: the current context)
-    #[arg(long, value_name = "NAME")]
-    context: Option<String>,
+    #[command(flatten)]
+    admin: AdminKubeconfigArgs,
     #[command(flatten)]
     certificate: CertificateArgs,
 }
@@ -43,7 +36,7 @@ pub(super) fn main(args: &RenewArgs, config: &Config) -> CliExit {
 }
 
 fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
-    let cluster = select_cluster(args.cluster.as_deref(), config)?;
+    let cluster = select_cluster(args.admin.cluster.as_deref(), config)?;
     let Some(KubernetesCredential::Pem(files)) = &cluster.kubernetes_credential else {
         return Err(report_usage_error(&format!(
             "cluster \"{}\" has no `kubernetes.certificate` to renew, and defib never modifies a kubeconfig. To \
@@ -51,12 +44,7 @@ fn load_and_renew(args: &RenewArgs, config: &Config) -> Result<(), CliExit> {
             cluster.name
         )));
     };
-    let selection = KubeconfigSelection {
-        files: kubeconfig_files(args.kubeconfig.as_deref()),
-        context: args.context.clone(),
-        ..Default::default()
-    };
-    let client = KubectlClient::load(&selection).map_err(|error| report_usage_error(&error.to_string()))?;
+    let client = args.admin.load_client()?;
     let runtime = build_tokio_runtime()?;
     let result = runtime.block_on(renew(args, cluster, files, &client, &defib_command_prefix(config)));
     // A thread may still be blocked in a DNS lookup.
@@ -80,13 +68,12 @@ async fn renew(
     let group = read_current_group(&files.certificate_file)?;
     let ca_pem = read_certificates_as_pem(&PemSource::File(files.ca_file.clone()))
         .map_err(|error| report_usage_error(&format_error_chain(&error)))?;
-    let addresses: Vec<SocketAddr> =
-        cluster.apiserver_nodes().map(|node| SocketAddr::new(node.address, cluster.ports.apiserver)).collect();
-    require_same_cluster(client, &cluster.name, &files.ca_file, &addresses, command_prefix).await?;
+    require_same_cluster(client, cluster, command_prefix).await?;
 
     let issued = signing_request::request_certificate(client, args.certificate.options(group)).await;
     let issued = issued.map_err(|error| report_credential_setup_error(&error, command_prefix))?;
-    let report = verify_certificate(&ca_pem, &issued, &addresses, AUTHENTICATION_ONLY_API_PATH).await;
+    let report =
+        verify_certificate(&ca_pem, &issued, &apiserver_addresses(cluster), AUTHENTICATION_ONLY_API_PATH).await;
     print_verification_failures(&report);
     if report.accepted_count == 0 {
         print_error("defib: no API server accepted the new certificate, so the current one was kept");
@@ -117,33 +104,4 @@ fn read_current_group(file: &Path) -> Result<Option<&'static str>, CliExit> {
     };
     let is_member = subject_organizations(defib_certificate).iter().any(|group| group == MONITORING_GROUP);
     Ok(is_member.then_some(MONITORING_GROUP))
-}
-
-async fn require_same_cluster(
-    client: &KubectlClient,
-    cluster: &str,
-    ca_file: &Path,
-    addresses: &[SocketAddr],
-    command_prefix: &str,
-) -> Result<(), CliExit> {
-    let context = client.context_name();
-    let kubeconfig_ca = PemSource::Inline(context.into(), read_server_ca(client)?.into_bytes());
-    let has_same_ca = cluster_identity::have_common_ca(&kubeconfig_ca, &PemSource::File(ca_file.to_owned()))
-        .map_err(|error| report_usage_error(&format_error_chain(&error)))?;
-    let reason = if !has_same_ca {
-        format!(
-            "its CA is not in {}. If the cluster's CA was rotated, copy the new CA to that file first",
-            ca_file.display()
-        )
-    } else if cluster_identity::is_other_cluster(client, addresses)
-        .await
-        .map_err(|error| report_credential_setup_error(&error, command_prefix))?
-    {
-        "its kube-system namespace has another UID".to_owned()
-    } else {
-        return Ok(());
-    };
-    print_error(&format!("defib: context {context} does not belong to cluster \"{cluster}\" because {reason}."));
-    print_error("Nothing was changed. Select the cluster's own kubeconfig with --kubeconfig FILE or --context NAME.");
-    Err(CliExit::UsageError)
 }

@@ -1,4 +1,4 @@
-//! The questions of `defib init`: alerts, repairs and node access. Each has a flag.
+//! The questions of `defib init`: alerts, repairs, node access and the job checks. Each has a flag.
 
 use std::path::{Path, PathBuf};
 
@@ -36,6 +36,9 @@ pub(super) struct ChoiceArgs {
     /// Whether to set up SSH access to the nodes, which repairs require without Talos
     #[arg(long, value_name = "ANSWER", value_enum)]
     node_access: Option<YesOrNo>,
+    /// Whether to add the objects with which the daemon tests tokens, writes, controllers and scheduling
+    #[arg(long, value_name = "ANSWER", value_enum)]
+    job_checks: Option<YesOrNo>,
     #[command(flatten)]
     pub(super) login: AdminLoginArgs,
 }
@@ -79,7 +82,21 @@ pub(super) struct SetupChoices {
 
 impl ChoiceArgs {
     pub(super) fn has_any_answer(&self) -> bool {
-        self.alert_url.is_some() || self.repairs.is_some() || self.node_access.is_some()
+        self.alert_url.is_some() || self.repairs.is_some() || self.node_access.is_some() || self.job_checks.is_some()
+    }
+
+    /// Returns whether to add the objects for the job checks.
+    pub(super) fn ask_for_job_checks(&self, may_prompt: bool) -> Result<bool, CliExit> {
+        let question = "Let defib test tokens and scheduling, with a pod that never runs? [Y/n] ";
+        let answer = match self.job_checks {
+            None if may_prompt => ask_for_keyword(question, YesOrNo::Yes)?,
+            answer => answer.unwrap_or(YesOrNo::No),
+        };
+        Ok(answer == YesOrNo::Yes)
+    }
+
+    pub(super) fn has_asked_for_job_checks(&self) -> bool {
+        self.job_checks == Some(YesOrNo::Yes)
     }
 
     /// Asks what the flags leave open. Unless `may_prompt`, an open question has the answer no.

@@ -11,7 +11,8 @@ use std::time::Duration;
 use defib_clusters::certificate_authority::IssuedCertificate;
 use defib_clusters::client::kubectl::KubectlClient;
 use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
-use defib_clusters::credential_setup::rbac::{self, RbacChange, RbacObject};
+use defib_clusters::credential_setup::job_objects::job_objects;
+use defib_clusters::credential_setup::rbac::{self, Change, ManagedObject};
 use defib_clusters::credential_setup::signing_request::{SIGNER_NAME, request_certificate};
 use defib_clusters::credential_setup::verification::{RBAC_PROTECTED_API_PATH, verify_certificate};
 use defib_clusters::discovery::{
@@ -23,6 +24,7 @@ use super::super::confirmation::{ask_to_continue, can_prompt};
 use super::super::credentials::certificate_request::{
     print_verification_failures, read_server_ca, report_credential_setup_error,
 };
+use super::super::credentials::job_checks::describe_changes;
 use super::super::invocation::program_name;
 use super::super::kubeconfig_args::KubeconfigArgs;
 use super::super::{
@@ -44,7 +46,7 @@ struct SetupPlan<'a> {
     client: KubectlClient,
     cluster: DiscoveredCluster,
     server_ca_pem: String,
-    rbac_changes: Vec<(RbacObject, RbacChange)>,
+    rbac_changes: Vec<(ManagedObject, Change)>,
 }
 
 pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<CliExit, CliExit> {
@@ -77,10 +79,16 @@ async fn plan_and_apply(
     require_known_nodes(&cluster, command_prefix)?;
     let server_ca_pem = read_server_ca(&client)?;
     omit_unverifiable_vip(&client, &mut cluster).await;
-    let rbac_changes =
-        rbac::plan_changes(&client).await.map_err(|error| report_credential_setup_error(&error, command_prefix))?;
+    let plan_changes = async |objects| {
+        let changes = rbac::plan_changes(&client, objects).await;
+        changes.map_err(|error| report_credential_setup_error(&error, command_prefix))
+    };
+    let mut rbac_changes = plan_changes(rbac::rbac_objects()).await?;
     if args.is_guided() {
         *choices = args.choices.ask(args.may_prompt(), cluster.platform.kubelet_unit().is_some())?;
+        if args.choices.ask_for_job_checks(args.may_prompt())? {
+            rbac_changes.extend(plan_changes(job_objects()).await?);
+        }
         files.alert_file = choices.alert_file(&args.output);
         files.check_writable().map_err(|reason| report_usage_error(&reason))?;
     }
@@ -180,15 +188,7 @@ impl SetupPlan<'_> {
             ),
             format!("      signer {SIGNER_NAME}, valid for {}", self.args.certificate.describe_validity()),
         ];
-        for (object, change) in &self.rbac_changes {
-            let verb = match change {
-                RbacChange::Create => "create",
-                RbacChange::Update(_) => "update",
-                RbacChange::Keep => "keep",
-            };
-            lines.push(format!("  {verb} {object}"));
-            lines.extend(object.grants.iter().map(|grant| format!("      {grant}")));
-        }
+        lines.extend(describe_changes(&self.rbac_changes));
         self.print_unwrapped(&lines.join("\n"));
         self.print_text("On this host, defib will:");
         self.print_unwrapped(&self.files.describe_writes().join("\n"));

@@ -13,7 +13,8 @@ use defib_transport::credential_cache::CredentialCache;
 
 use super::super::confirmation::ask_to_continue;
 use super::super::credentials::issue::issue_from_talos_secrets;
-use super::super::{CliExit, build_tokio_runtime, print_error, print_line, report_usage_error};
+use super::super::invocation::program_name;
+use super::super::{CliExit, build_tokio_runtime, print_error, print_line, report_usage_error, shell_quote};
 use super::choices::Repairs;
 use super::setup_files::{CREDENTIAL_FILE_NAMES, ETCD_FILE_NAMES, SetupFiles};
 use super::template::ConfigDraft;
@@ -23,6 +24,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const TALOSCONFIG_NAME: &str = "talosconfig";
 
 pub(super) fn run(args: &InitArgs, mut draft: ConfigDraft) -> Result<CliExit, CliExit> {
+    if args.choices.has_asked_for_job_checks() {
+        return Err(report_usage_error(
+            "with a talosconfig, this command changes nothing in the cluster. Omit --job-checks, and run `defib \
+             credentials job-checks` afterwards",
+        ));
+    }
     let admin = draft.talos_credential.clone();
     let is_admin = read_talos_access_level(&admin) == Some(NodeAccessLevel::Admin);
     let endpoint = draft.control_plane.endpoint_that_listed_nodes.filter(|_| is_admin);
@@ -59,6 +66,10 @@ pub(super) fn run(args: &InitArgs, mut draft: ConfigDraft) -> Result<CliExit, Cl
     files.write_all(&draft.render_yaml(), &credentials).map_err(|reason| report_usage_error(&reason))?;
     write_schema(&args.output);
     print_line(&format!("Wrote {}.", args.output.display()));
+    if is_admin {
+        print_line("To let the daemon also test tokens and scheduling, run this with an admin kubeconfig:");
+        print_line(&format!("  {} --config {} credentials job-checks", program_name(), shell_quote(&args.output)));
+    }
     Ok(super::finish::finish_setup(args, &draft.choices))
 }
 

@@ -5,7 +5,7 @@
 use crate::diagnosis::replica_comparison::{absent_unless_peer_unknown, nodes_outvoting};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{NodeConsistency, NodeName, ProbeKind, ServiceAccountKeys, are_disjoint};
+use crate::observation::{Job, NodeConsistency, NodeName, ProbeKind, ServiceAccountKeys, are_disjoint};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -20,6 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::FailsSomeRequests),
     tags: &[
+        RuleTag::FailsJob(Job::AcceptTokens),
         RuleTag::Label("keys differ"),
         RuleTag::PluralTitle(
             "the service account keys on {node} do not match",
@@ -43,7 +44,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let keys_of = |node| Some((node, view.node_probe_data::<ServiceAccountKeys>(node).ok()?.key_ids.as_slice()));
     let all = view.apiserver_nodes().filter_map(keys_of);
     let has_replaced_keys = |(node, keys): (&NodeName, &[String])| {
-        view.observations.node_baselines.get(node).is_some_and(|past| are_disjoint(&past.service_account_keys.0, keys))
+        view.observations.node_baselines.get(node).is_some_and(|past| past.service_account_keys.are_replaced_by(keys))
     };
     let others = nodes_outvoting(node, all.clone());
     // Of two nodes that disagree, the one that has changed is at fault.

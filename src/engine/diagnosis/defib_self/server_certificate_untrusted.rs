@@ -4,10 +4,11 @@
 //! - Several nodes with the same CA: that CA was changed.
 //! - Unrelated CAs at the same time: defib's own clock is wrong.
 //!
-//! An expired certificate is another finding.
+//! An expired certificate is another finding, and so is the certificate of another node.
 
 use std::collections::BTreeMap;
 
+use crate::diagnosis::machine::address_taken;
 use crate::diagnosis::tls_endpoints::TlsEndpoint;
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag, tls_endpoints};
 use crate::finding::{RuleVerdict, Severity};
@@ -51,7 +52,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
     let mut nodes_by_error: BTreeMap<String, (Vec<&str>, &TlsFault)> = BTreeMap::new();
     for node in view.nodes() {
         let Some((fault, detail)) = server.tls_fault(view, node) else { continue };
-        if !matches!(fault, TlsFault::Expired(_)) {
+        if !matches!(fault, TlsFault::Expired(_)) && address_taken::node_answering_for(view, node).is_none() {
             nodes_by_error.entry(detail.to_owned()).or_insert((Vec::new(), fault)).0.push(node);
         }
     }
@@ -59,7 +60,7 @@ fn describe_mismatches(view: &ClusterView<'_>, server: &TlsEndpoint) -> Vec<Stri
     let ca_file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
     let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
         let hint = match (fault, nodes.as_slice(), ca_file) {
-            (TlsFault::UnknownAuthority(_) | TlsFault::NameMismatch, [only_node], _) if others_trusted => {
+            (TlsFault::UnknownAuthority(_) | TlsFault::NameMismatch { .. }, [only_node], _) if others_trusted => {
                 format!(
                     ". The other nodes pass verification, so another machine may have taken the address of {only_node}"
                 )

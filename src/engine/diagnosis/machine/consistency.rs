@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::diagnosis::replica_comparison::{absent_unless_peer_unknown, nodes_outvoting};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{MachineIdentity, NodeConsistency, NodeName, ProbeKind, ServiceAccountKeys};
+use crate::observation::{Job, MachineIdentity, NodeConsistency, NodeName, ProbeKind, ServiceAccountKeys};
 use crate::reason::join_with_and;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
@@ -73,6 +73,7 @@ pub(crate) static TOKEN_FLAGS_RULE: DiagnosisRule = DiagnosisRule {
     failure_mode: FailureMode::AlwaysRootCause,
     severity: Severity::Degraded(NodeImpact::FailsSomeRequests),
     tags: &[
+        RuleTag::FailsJob(Job::AcceptTokens),
         RuleTag::Label("rejects tokens"),
         RuleTag::RequiresNodeAccess,
         RuleTag::PluralTitle(

@@ -26,6 +26,10 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 };
 
 fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> RuleVerdict {
+    // The advice for a changed host key would make defib trust the wrong machine.
+    if super::address_taken::node_answering_for(view, node).is_some() {
+        return RuleVerdict::ConditionAbsent;
+    }
     for kind in [ProbeKind::NodeServices, ProbeKind::NodeContainers] {
         if let ProbeLookup::Fresh(Observation { outcome, .. }) = view.lookup_node_probe(node, kind)
             && let ProbeOutcome::Unknown(cause @ (UnknownStateCause::SshSetup(_) | UnknownStateCause::LocalError(_))) =

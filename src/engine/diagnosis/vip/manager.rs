@@ -44,7 +44,7 @@ pub(crate) fn classify_vip_failure(view: &ClusterView<'_>) -> Option<ObservedNod
     let lacks_vip = |node: &NodeName| view.reports_holding_vip(node) == Some(false);
     let are_all_ready = view.apiserver_nodes().all(|node| view.is_apiserver_ready(node));
     let is_refused_by_other_host = failure.is_port_closed() && are_all_ready;
-    if matches!(failure, ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }) {
+    if matches!(failure, ProbeFailure::Tls { fault: TlsFault::NameMismatch { .. }, .. }) {
         Some(ObservedNodeCondition::VipMissingFromCertificate)
     } else if view.endpoint_is_load_balancer() {
         None

@@ -143,7 +143,7 @@ impl<'a> ClusterView<'a> {
                 foreign("a host responds at the VIP but closes every connection".to_owned())
             }
             // TLS checks the CA of a certificate before its names. So this certificate comes from the cluster's own CA.
-            Some(ProbeFailure::Tls { fault: TlsFault::NameMismatch, .. }) => cluster_node(
+            Some(ProbeFailure::Tls { fault: TlsFault::NameMismatch { .. }, .. }) => cluster_node(
                 "the server at the VIP has a certificate from this cluster's CA, but the VIP is not in its SANs"
                     .to_owned(),
             ),

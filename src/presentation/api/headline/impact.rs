@@ -119,6 +119,10 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         has(OutageImpact::NoEtcdWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
     let fails_requests =
         |severity| matches!(severity, Severity::Outage | Severity::Degraded(NodeImpact::LosesApiServer));
+    let may_fail = |component| {
+        fails_on_every_node(status, component)
+            || active_rules.iter().any(|rule| rule.component == component && rule.severity == Severity::Risk)
+    };
     let mut flapping = status.findings_between_episodes().filter_map(|open| diagnosis::find_rule(open.key.rule_name));
     let has_slow_apiserver = active_rules
         .iter()
@@ -145,9 +149,9 @@ fn control_plane_impact(status: &ClusterStatus, active_rules: &[&DiagnosisRule])
         "rollouts and kubectl may fail intermittently"
     } else if active_rules.iter().any(|rule| rule.has_tag(RuleTag::MakesDefibBypassVip)) {
         "the VIP is unreachable from defib's host and possibly from other clients"
-    } else if fails_on_every_node(status, Component::ControllerManager) {
+    } else if may_fail(Component::ControllerManager) {
         "rollouts, scaling and pod replacement may stall, but kubectl works"
-    } else if fails_on_every_node(status, Component::Scheduler) {
+    } else if may_fail(Component::Scheduler) {
         "new pods may stay Pending, but kubectl works"
     } else if active_rules.iter().any(|rule| rule.severity == Severity::Degraded(NodeImpact::FailsSomeRequests)) {
         "some API requests fail"

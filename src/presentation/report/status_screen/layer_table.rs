@@ -1,4 +1,4 @@
-//! The status table: layers as rows from the bottom up, nodes as columns, then the controllers and the VIP.
+//! The status table: the jobs, layers as rows from the bottom up, nodes as columns, the controllers and the VIP.
 //!
 //! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
 
@@ -6,7 +6,7 @@ use defib_engine::diagnosis::Component;
 use defib_engine::finding::StackLayer;
 
 use super::TerminalPage;
-use crate::api::{CLUSTER_SCOPE, ClusterStateJson, HealthLevel, is_finding_in_layer};
+use crate::api::{CLUSTER_SCOPE, ClusterStateJson, HealthLevel, JobStateJson, is_finding_in_layer};
 use crate::report::{TERMINAL_COLUMNS, wrap_words};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
@@ -23,12 +23,19 @@ impl ClusterStateJson {
                 .iter()
                 .filter(|(healthy, _)| include(*healthy))
                 .flat_map(|(_, row)| wrap_words(row, 13, TERMINAL_COLUMNS));
-            header.iter().cloned().chain(rows).collect::<Vec<_>>()
+            let are_jobs_done = self.jobs.iter().all(|job| job.state != JobStateJson::Failing);
+            let jobs = self.job_row().filter(|_| include(are_jobs_done));
+            jobs.into_iter().chain(header.iter().cloned()).chain(rows).collect::<Vec<_>>()
         };
         let full = [vec![String::new()], layout(|_| true)].concat();
         let unhealthy_only =
             if rows.iter().all(|(healthy, _)| *healthy) { Vec::new() } else { layout(|healthy| !healthy) };
         page.push_table_alternatives(vec![full, layout(|_| true), unhealthy_only]);
+    }
+
+    pub(super) fn job_row(&self) -> Option<String> {
+        let jobs = Vec::from_iter(self.jobs.iter().map(|job| format!("{} {}", job.symbol(), job.name)));
+        (!jobs.is_empty()).then(|| format!("{:<10} {}", "JOBS", jobs.join("  ")))
     }
 
     /// Returns the header, if nodes are columns, and each row with whether it is entirely healthy.

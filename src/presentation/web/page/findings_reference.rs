@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use defib_advice::{TemplateVars, steps_of_rule};
-use defib_engine::diagnosis::{self, ClusterEnvironment, Component, DiagnosisRule, RuleTag};
+use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, RuleTag};
 use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
@@ -32,38 +32,15 @@ pub(in super::super) fn render_findings_reference(clusters: &[ClusterSummary], t
     layout::render_page("findings", clusters, None, timestamps, None, &main)
 }
 
-/// Returns the possible causes in the rule's own component and in those that it depends on.
-fn own_and_dependency_causes(rule: &DiagnosisRule) -> impl Iterator<Item = &DiagnosisRule> {
+/// Returns the labels of the layers with a possible cause, in the rule's component or in one that it depends on. The
+/// status names the actual cause, and links to all possible ones would crowd the page.
+fn cause_layers(rule: &DiagnosisRule) -> Vec<&'static str> {
     let is_adjacent = |component| {
         component == rule.component
             || rule.component.spec().dependencies.iter().any(|(_, required)| required.contains(&component))
     };
-    let causes = diagnosis::causal_map::possible_causes(rule).filter(move |(cause, _)| is_adjacent(cause.component));
-    causes.map(|(cause, _)| cause)
-}
-
-/// Returns the labels of the other layers that have a possible cause. Links to all of them would crowd the page.
-fn cause_layers(rule: &DiagnosisRule) -> Vec<&'static str> {
-    let layers = BTreeSet::from_iter(own_and_dependency_causes(rule).map(DiagnosisRule::layer));
-    layers.into_iter().filter(|layer| *layer != rule.layer()).map(StackLayer::label).collect()
-}
-
-/// Returns the links to the possible causes in the rule's layer, as an anchor and a text. Several findings of another
-/// component share one.
-fn cause_links(rule: &DiagnosisRule) -> Vec<(&'static str, &'static str)> {
-    let causes: Vec<&DiagnosisRule> =
-        own_and_dependency_causes(rule).filter(|cause| cause.layer() == rule.layer()).collect();
-    let links =
-        |from: &DiagnosisRule, to: &DiagnosisRule| own_and_dependency_causes(from).any(|cause| cause.name == to.name);
-    let is_indirect = |cause: &DiagnosisRule| {
-        causes.iter().any(|other| other.component == cause.component && links(other, cause) && !links(cause, other))
-    };
-    let direct = causes.iter().filter(|cause| !is_indirect(cause)).map(|cause| (cause.component, cause.name));
-    let to_links = |(component, names): (Component, Vec<&'static str>)| match names[..] {
-        [first, _, ..] if component != rule.component => vec![(first, component.spec().name)],
-        _ => names.iter().map(|name| (*name, *name)).collect(),
-    };
-    group_by_key(direct).into_iter().flat_map(to_links).collect()
+    let causes = diagnosis::causal_map::possible_causes(rule).filter(|(cause, _)| is_adjacent(cause.component));
+    BTreeSet::from_iter(causes.map(|(cause, _)| cause.layer())).into_iter().map(StackLayer::label).collect()
 }
 
 /// Returns the rule's steps for each cluster on which the finding can open. Clusters with the same steps are grouped.
@@ -108,7 +85,6 @@ fn step_list(groups: &[(Vec<String>, Vec<&str>)], cluster_count: usize) -> Marku
 }
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
-    let causes = cause_links(rule);
     let layers = cause_layers(rule).join(", ");
     let groups = steps_by_cluster(rule, clusters);
     html! {
@@ -123,14 +99,8 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
             (step_list(&groups, clusters.len()))
             @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
                 small { "Requires " (requirement(rule)) "." }
-            } @else if !causes.is_empty() || !layers.is_empty() {
-                small {
-                    "Causes: " (layers)
-                    @for (index, (anchor, text)) in causes.iter().enumerate() {
-                        @if index > 0 || !layers.is_empty() { ", " }
-                        a href={ "#" (anchor) } { (text) }
-                    }
-                }
+            } @else if !layers.is_empty() {
+                small { "Causes: " (layers) }
             }
         }
     }

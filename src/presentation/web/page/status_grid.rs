@@ -1,4 +1,4 @@
-//! The status grid: layers as rows from the bottom up, nodes as columns, and the VIP below them. Color marks only each
+//! The status grid: the jobs, layers as rows from the bottom up, nodes as columns, and the VIP. Color marks only each
 //! node's worst cell, the root cause's row, and cluster-wide findings.
 //!
 //! A layer is one level of the control plane stack: hypervisor host, machine, etcd or API server.
@@ -9,6 +9,7 @@ use defib_engine::interface::verdict::CauseConfidence;
 use defib_system::wall_clock;
 use maud::{Markup, html};
 
+use super::components::render_inline_code;
 use super::{ClusterPageContext, auto_updated_section};
 use crate::api::{CLUSTER_SCOPE, ClusterStateJson, HealthLevel, StatusCell, is_finding_in_layer};
 
@@ -18,6 +19,7 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         !matches!(ctx.state.headline.health_level, HealthLevel::Outage | HealthLevel::Unknown);
     let workers = if is_worker_status_current { ctx.state.workers.as_ref() } else { None };
     let content = html! {
+        @if !ctx.state.jobs.is_empty() { (job_list(ctx.state)) }
         div.scroll tabindex="0" role="group" aria-label="Components by node" {
             table.grid {
                 thead {
@@ -38,6 +40,20 @@ pub(super) fn render_section(ctx: &ClusterPageContext<'_>) -> Markup {
         @if let Some(workers) = workers { p.quiet { "Workers: " (workers.summary_line()) "." } }
     };
     auto_updated_section("grid", "Components", &content)
+}
+
+fn job_list(state: &ClusterStateJson) -> Markup {
+    html! {
+        ul.jobs aria-label="Jobs of the control plane" {
+            @for job in &state.jobs {
+                li title=(job.text) {
+                    span class={ "sign " (job.level()) } { (job.symbol()) } " " (job.name)
+                    @if let Some(millis) = job.took_ms { span.quiet { " " (millis) " ms" } }
+                }
+            }
+        }
+        @for note in state.unchecked_job_notes() { p.quiet { (render_inline_code(&note)) } }
+    }
 }
 
 fn layer_row(ctx: &ClusterPageContext<'_>, layer: StackLayer) -> Markup {

@@ -9,7 +9,7 @@ use defib_engine::action::ActionRiskLevel;
 use defib_engine::diagnosis;
 use defib_engine::fleet::FleetSettings;
 use defib_engine::interface::settings::{ClusterSettings, Datastore, NodeRoles, OperatingMode, VipProvider};
-use defib_engine::observation::{NodeAccessLevel, NodeName, ProbeConfigPrerequisite, ProbeKind};
+use defib_engine::observation::{Job, NodeAccessLevel, NodeName, ProbeConfigPrerequisite, ProbeKind};
 use defib_engine::platform::Platform;
 use defib_engine::playbook::Playbook;
 use defib_engine::safety::maintenance_window::MaintenanceWindow;
@@ -74,6 +74,7 @@ impl ClusterSetup {
                 let count: usize = parse_number(count)?;
                 settings.network_check_addresses = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
             }
+            ["jobs"] => cluster_settings.enabled_probes.extend(Job::ALL.iter().map(|job| job.probe())),
             ["api", "permissions"] => self.can_read_api_objects = true,
             ["ssh", "reader"] => self.use_ssh(NodeAccessLevel::Read),
             ["ssh", "operator"] => self.use_ssh(NodeAccessLevel::RestartAndReboot),
