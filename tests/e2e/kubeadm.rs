@@ -17,6 +17,7 @@ mod faults;
 mod fencing;
 mod gone_members;
 mod host_state;
+mod job_checks;
 mod kine;
 mod maintenance_gate;
 mod recover_on_terminal;
@@ -56,6 +57,7 @@ pub(crate) fn sets_up_and_diagnoses() {
     KubeadmCluster::run_on_new_cluster(DEFAULT_KUBERNETES_VERSION, |cluster| {
         setup::check_with_admin_kubeconfig(cluster);
         setup::init_creates_read_only_credential(cluster);
+        job_checks::add_use_and_remove(cluster);
         let mut daemon = setup::start_healthy_daemon(cluster);
         setup::renew_credential(cluster);
         etcd_credential::set_up(cluster);
@@ -106,6 +108,11 @@ pub(crate) fn start_with_every_playbook_allowed() -> defib_lab::Lab {
     setup::init_creates_read_only_credential(&cluster);
     ssh_setup::install(&cluster);
     ssh_repairs::allow_every_playbook(&cluster);
+    job_checks::change_objects(&cluster, &[]);
+    // The shortest lifetime that Kubernetes grants, so that a rotation takes minutes.
+    ssh_setup::edit_config(&cluster, |config| {
+        format!("thresholds: {{ tokens-rejected: {{ token-lifetime: 10m }} }}\n{config}")
+    });
     cluster.lab
 }
 

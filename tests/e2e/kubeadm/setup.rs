@@ -64,7 +64,7 @@ pub(super) fn init_creates_read_only_credential(cluster: &KubeadmCluster) {
     assert!(stdout_and_stderr(&secrets).contains("Forbidden"), "{}", stdout_and_stderr(&secrets));
 }
 
-fn kubectl_as_defib(cluster: &KubeadmCluster, arguments: &[&str]) -> Command {
+pub(super) fn kubectl_as_defib(cluster: &KubeadmCluster, arguments: &[&str]) -> Command {
     let mut command = cluster.command_on_defib_host(Path::new("kubectl"));
     command.arg(format!("--server=https://{VIP}:{HAPROXY_PORT}")).arg("--certificate-authority=pki/kubernetes-ca.crt");
     command.args(["--client-certificate=pki/kubernetes.crt", "--client-key=pki/kubernetes.key"]).args(arguments);
