@@ -22,4 +22,6 @@ steady-for: 27m
 never-detects: [admission-webhook-failing, apiserver-cannot-decrypt, apiserver-kubelet-calls-failing,
   apiserver-overloaded, apiserver-requests-failing, apiserver-webhook-calls-failing, certificate-file-invalid,
   config-differs, config-not-applied, hostname-changed, machine-cpu-short, machine-limit-reached, observer-packet-loss,
-  packet-loss, service-account-keys-differ, token-flags-differ, vip-assigned-twice]
+  packet-loss, service-account-keys-differ, token-flags-differ, vip-assigned-twice, address-taken, api-unavailable,
+  apiserver-connections-failing, controller-manager-denied, etcd-connections-failing, pods-not-created,
+  pods-not-scheduled, scheduler-denied, tokens-rejected, writes-failing]
