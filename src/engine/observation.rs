@@ -57,7 +57,10 @@ pub use jobs::{Job, JobMiss, JobOutcome, JobResult};
 pub use leader_election_leases::LeaderElectionLeases;
 pub use log_faults::{DiskError, KernelLogFault, KernelLogFaultKind, PodStartFailure, PodStartFailureKind};
 pub use machine_identity::{MachineIdentity, is_same_hostname};
-pub use node::{LifecycleStage, ManualChange, NodeAccessLevel, NodeService, NodeServices, ServiceRole, ServiceState};
+pub use node::{
+    LifecycleStage, ManualChange, MissingManifests, NodeAccessLevel, NodeService, NodeServices, ServiceRole,
+    ServiceState,
+};
 pub use node_leases::NodeLeases;
 pub use node_setting::{NodeSetting, SettingName};
 pub use oom_kills::{MemoryConsumer, OomKill, OomReport, OomScope};

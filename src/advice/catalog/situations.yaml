@@ -1,6 +1,9 @@
 # The steps that the history of a root cause adds to those of its finding. The engine names the situation.
 
 situations:
+  manifest-missing:
+    placement: instead
+    steps: [move-manifests-back, recreate-manifests]
   nospace-with-all-members-down:
     placement: instead
     steps:
@@ -93,6 +96,19 @@ situations:
     steps: [find-busiest-client]
 
 steps:
+  move-manifests-back:
+    kind: fix
+    intro: >-
+      Unless the node is under maintenance or etcd is being restored, move the missing manifests back to
+      `/etc/kubernetes/manifests`.
+    text: "Find them on that node, as root: {command}. Those below `tmp` are from before an upgrade."
+    command: "grep -rl 'tier: control-plane' /etc/kubernetes"
+    needs: [shell]
+  recreate-manifests:
+    kind: fix
+    text: >-
+      If no copy is left, restore the manifests from a backup, or generate them from the cluster's own configuration. Do
+      not start etcd with an empty data directory, because that can create a second cluster.
   raise-quota-offline:
     kind: fix
     text: >-

@@ -5,6 +5,7 @@
 
 mod apiserver;
 mod etcd;
+mod manifests;
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ const PERSISTENT_FAULT_AGE: Duration = Duration::from_secs(30);
 listed_enum! {
     /// What the history of a fault adds to its finding. The advice catalog has the steps for each.
     pub enum Situation {
+        ManifestMissing,
         NospaceWithAllMembersDown,
         GuidedDataRepair,
         Defragment,
@@ -89,6 +91,7 @@ impl FindingContext {
             is_intermittent: finding.is_intermittent,
             situation: None,
         };
+        manifests::add_context(view, finding, &mut context);
         etcd::add_context(view, finding, &mut context);
         apiserver::add_context(view, finding, &mut context);
         context

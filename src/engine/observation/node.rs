@@ -152,13 +152,23 @@ pub enum ManualChange {
     /// kubeadm, etcdutl or a package manager is running.
     ToolRunning,
     /// A control plane static pod manifest is missing.
-    ManifestMissing,
+    ManifestMissing(MissingManifests),
     /// A static pod manifest changed recently.
     ManifestChanged,
 }
 
+/// Which of a node's control plane manifests are missing. Of several but not all, the first in this order is named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MissingManifests {
+    All,
+    Etcd,
+    Apiserver,
+    /// That of the controller manager or the scheduler. In the recordings of older versions, any.
+    Other,
+}
+
 impl LifecycleStage {
-    const KNOWN: [LifecycleStage; 11] = [
+    const KNOWN: [LifecycleStage; 14] = [
         LifecycleStage::Installing,
         LifecycleStage::Maintenance,
         LifecycleStage::Booting,
@@ -168,7 +178,10 @@ impl LifecycleStage {
         LifecycleStage::Upgrading,
         LifecycleStage::Resetting,
         LifecycleStage::ManualChange(ManualChange::ToolRunning),
-        LifecycleStage::ManualChange(ManualChange::ManifestMissing),
+        LifecycleStage::ManualChange(ManualChange::ManifestMissing(MissingManifests::All)),
+        LifecycleStage::ManualChange(ManualChange::ManifestMissing(MissingManifests::Etcd)),
+        LifecycleStage::ManualChange(ManualChange::ManifestMissing(MissingManifests::Apiserver)),
+        LifecycleStage::ManualChange(ManualChange::ManifestMissing(MissingManifests::Other)),
         LifecycleStage::ManualChange(ManualChange::ManifestChanged),
     ];
 
@@ -186,7 +199,12 @@ impl LifecycleStage {
             LifecycleStage::ManualChange(ManualChange::ToolRunning) => {
                 "kubeadm, etcdutl or a package manager is running"
             }
-            LifecycleStage::ManualChange(ManualChange::ManifestMissing) => "a control plane manifest is missing",
+            LifecycleStage::ManualChange(ManualChange::ManifestMissing(missing)) => match missing {
+                MissingManifests::All => "the manifest directory is missing or empty",
+                MissingManifests::Etcd => "the etcd manifest is missing",
+                MissingManifests::Apiserver => "the API server manifest is missing",
+                MissingManifests::Other => "a control plane manifest is missing",
+            },
             LifecycleStage::ManualChange(ManualChange::ManifestChanged) => "a static pod manifest changed recently",
             LifecycleStage::Other(name) => name,
         }

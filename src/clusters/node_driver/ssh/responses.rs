@@ -8,8 +8,8 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_engine::observation::{
-    CertificateFile, CpuTimes, DiskStats, FilesystemUsage, KernelLog, KubeletLog, LifecycleStage, MachineIdentity,
-    MachineMetrics, ManualChange, PodContainer, ProbeFailure, SwapStatus,
+    APISERVER_POD_NAME, CertificateFile, CpuTimes, DiskStats, FilesystemUsage, KernelLog, KubeletLog, LifecycleStage,
+    MachineIdentity, MachineMetrics, ManualChange, MissingManifests, PodContainer, ProbeFailure, SwapStatus,
 };
 use defib_engine::platform::Platform;
 use defib_formats::sanitize::sanitize_server_text;
@@ -103,13 +103,25 @@ pub(super) fn to_dmesg_line(time: SystemTime, message: &str) -> String {
 /// `required_pods` are the static pods for which this node must have a kubeadm manifest.
 pub fn parse_lifecycle_stage(output: &str, required_pods: &[&str]) -> Result<LifecycleStage, ProbeFailure> {
     let has = |key| value_for_key(output, key).is_some();
-    let lacks_manifest =
-        output.lines().filter_map(|line| line.strip_prefix("missing=")).any(|pod| required_pods.contains(&pod));
+    let is_missing = |pod: &&str| {
+        required_pods.contains(pod) && output.lines().any(|line| line.strip_prefix("missing=") == Some(*pod))
+    };
+    let missing = if required_pods.iter().all(is_missing) {
+        MissingManifests::All
+    } else if is_missing(&"etcd") {
+        MissingManifests::Etcd
+    } else if is_missing(&APISERVER_POD_NAME) {
+        MissingManifests::Apiserver
+    } else {
+        MissingManifests::Other
+    };
     Ok(match value_for_key(output, "system").unwrap_or_default() {
         "" => return Err(missing_field("system state")),
         "stopping" => LifecycleStage::ShuttingDown,
         _ if has("process") => LifecycleStage::ManualChange(ManualChange::ToolRunning),
-        _ if lacks_manifest => LifecycleStage::ManualChange(ManualChange::ManifestMissing),
+        _ if required_pods.iter().any(is_missing) => {
+            LifecycleStage::ManualChange(ManualChange::ManifestMissing(missing))
+        }
         _ if has("changed") => LifecycleStage::ManualChange(ManualChange::ManifestChanged),
         "initializing" | "starting" => LifecycleStage::Booting,
         "running" | "degraded" => LifecycleStage::Running,

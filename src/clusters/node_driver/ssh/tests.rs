@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use defib_engine::action::{RebootMode, RestartableContainer, RestartableService};
 use defib_engine::interface::settings::NodeRoles;
 use defib_engine::observation::{
-    LifecycleStage, ManualChange, ProbeFailure, ServiceState, TimeoutStage, UnknownStateCause,
+    LifecycleStage, ManualChange, MissingManifests, ProbeFailure, ServiceState, TimeoutStage, UnknownStateCause,
 };
 
 use super::*;
@@ -308,16 +308,27 @@ fn unit_state_tells_a_crash_from_a_stop_and_ignores_unused_units() {
     }
 }
 
+fn lacking(missing: MissingManifests) -> LifecycleStage {
+    LifecycleStage::ManualChange(ManualChange::ManifestMissing(missing))
+}
+
 #[test]
 fn stage_shows_manual_changes() {
     for (output, expected) in [
         ("system=degraded", Some(LifecycleStage::Running)),
         ("system=starting\nprocess=dpkg", Some(LifecycleStage::ManualChange(ManualChange::ToolRunning))),
-        ("system=running\nmissing=etcd", Some(LifecycleStage::ManualChange(ManualChange::ManifestMissing))),
+        ("system=running\nmissing=etcd", Some(lacking(MissingManifests::Etcd))),
+        ("system=running\nmissing=kube-scheduler\nmissing=kube-apiserver", Some(lacking(MissingManifests::Apiserver))),
+        ("system=running\nmissing=kube-scheduler", Some(lacking(MissingManifests::Other))),
+        (
+            "system=running\nmissing=etcd\nmissing=kube-apiserver\nmissing=kube-controller-manager\n\
+             missing=kube-scheduler",
+            Some(lacking(MissingManifests::All)),
+        ),
         ("system=running\nchanged=yes", Some(LifecycleStage::ManualChange(ManualChange::ManifestChanged))),
         ("system=", None),
     ] {
-        assert_eq!(responses::parse_lifecycle_stage(output, &["etcd"]).ok(), expected, "{output}");
+        assert_eq!(responses::parse_lifecycle_stage(output, &probes::KUBEADM_STATIC_PODS).ok(), expected, "{output}");
     }
     // RKE2 has none of kubeadm's manifests, but its own can change.
     let rke2_stage = responses::parse_lifecycle_stage("system=running\nmissing=etcd\nchanged=yes", &[]);
@@ -327,7 +338,7 @@ fn stage_shows_manual_changes() {
 #[test]
 fn etcd_manifest_is_required_only_on_kubeadm_nodes_that_run_etcd() {
     for (platform, roles, expected) in [
-        (Platform::Kubeadm, NodeRoles::Stacked, LifecycleStage::ManualChange(ManualChange::ManifestMissing)),
+        (Platform::Kubeadm, NodeRoles::Stacked, lacking(MissingManifests::Etcd)),
         (Platform::Kubeadm, NodeRoles::ApiserverOnly, LifecycleStage::Running),
         (Platform::Rke2, NodeRoles::Stacked, LifecycleStage::Running),
     ] {

@@ -63,7 +63,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, _finding_was_open: bool) -> R
     // Over SSH, the boot stage probe also reports a missing static pod manifest.
     let is_explained = pod_withheld
         || waits_for_etcd_quorum(view, node)
-        || view.lifecycle_stage(node) == Ok(&LifecycleStage::ManualChange(ManualChange::ManifestMissing))
+        || matches!(view.lifecycle_stage(node), Ok(LifecycleStage::ManualChange(ManualChange::ManifestMissing(_))))
         || view.apiserver_back_off(node).is_some()
         || view.apiserver_pod_start_failure(node).is_some();
     if !kubelet.is_some_and(is_healthy)

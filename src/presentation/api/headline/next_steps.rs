@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use defib_advice::{GeneralStep, Step, StepContext, StepKind, TemplateVars, render_steps};
+use defib_engine::diagnosis::root_cause_context::Situation;
 use defib_engine::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, OutageImpact};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::interface::status::{ClusterStatus, Finding};
@@ -89,7 +90,7 @@ impl Advisor<'_> {
             if has_several_nodes { steps.into_iter().map(Step::with_node_label).collect() } else { steps }
         };
         let mut root_steps = target.as_ref().map(steps_for).unwrap_or_default();
-        let can_quote_explain_root = root_cause.is_some_and(has_unspecified_cause);
+        let can_quote_explain_root = root_cause.is_some_and(|root| has_unspecified_cause(status, root));
         if can_quote_explain_root && top_log_quote_names_cause(status) {
             root_steps.retain(|step| !step.is_for_unknown_cause);
         }
@@ -251,12 +252,15 @@ fn is_failover_overdue(status: &ClusterStatus, limit: Duration) -> bool {
 }
 
 /// Whether the finding says that a node or program fails, but not why. The other findings have more specific steps.
-fn has_unspecified_cause(key: &FindingKey) -> bool {
+fn has_unspecified_cause(status: &ClusterStatus, key: &FindingKey) -> bool {
     let is_resource = |component| {
         component < Component::Machine
             || matches!(component, Component::EtcdMemory | Component::EtcdWal | Component::ApiserverMemory)
     };
-    !is_always_root_cause(key) && !super::component_of(key).is_some_and(is_resource)
+    let situation = status.situation(key.rule_name, key.subject.node().map(String::as_str));
+    !is_always_root_cause(key)
+        && !super::component_of(key).is_some_and(is_resource)
+        && situation != Some(Situation::ManifestMissing)
 }
 
 fn is_always_root_cause(key: &FindingKey) -> bool {
