@@ -76,6 +76,10 @@ const DEFIB_CPU_UNITS: u64 = 2_048;
 /// The default port of an API server.
 const DEFAULT_PORT: u16 = 6_443;
 
+/// The payloads of a ping that fill an MTU of 1500 bytes.
+const IPV4_PING_BYTES: u64 = 1_472;
+const IPV6_PING_BYTES: u64 = 1_452;
+
 fn is_ip_address(host: &str) -> bool {
     host.contains(':') || host.chars().all(|character| character.is_ascii_digit() || character == '.')
 }
@@ -100,7 +104,9 @@ impl TemplateVars<'_> {
             Some(node) => format!("ADDRESS-OF-{node}"),
             None => "ADDRESS".to_owned(),
         };
+        let is_ipv6 = self.node_address.or(self.responding_node_address).is_some_and(|address| address.contains(':'));
         let placeholders = [
+            ("{ping-size}", TemplateValue::Number(Some(if is_ipv6 { IPV6_PING_BYTES } else { IPV4_PING_BYTES })), ""),
             ("{node}", TemplateValue::Name(self.node), "NODE"),
             ("{address}", TemplateValue::Address(self.node_address), &address_fallback),
             ("{addresses}", TemplateValue::Name(self.control_plane_addresses), "ADDRESS,ADDRESS,ADDRESS"),
@@ -211,6 +217,23 @@ mod tests {
         let vars = TemplateVars { node_address: Some("fd00::1"), vip: Some("[fd00::100]"), ..TemplateVars::default() };
         assert_eq!(vars.render("-n {address} -s https://{address}:{port}"), "-n fd00::1 -s 'https://[fd00::1]:6443'");
         assert_eq!(vars.render("=http://{address}:2381 ' {vip}/'"), "=http://[fd00::1]:2381 ' fd00::100/'");
+    }
+
+    #[test]
+    fn partitions_and_packet_loss_begin_with_a_ping_that_fills_the_mtu() {
+        for (address, size) in [("192.0.2.2", 1_472), ("fd00::2", 1_452)] {
+            let vars = TemplateVars { node: Some("cp2"), node_address: Some(address), ..TemplateVars::default() };
+            for name in ["etcd-member-cut-off", "packet-loss", "large-packets-lost"] {
+                for environment in [ClusterEnvironment::default(), ClusterEnvironment::TALOS_ON_PROXMOX] {
+                    let rule = defib_engine::diagnosis::find_rule(name).unwrap();
+                    let step = &crate::steps_of_rule(rule, environment, &vars)[0];
+                    assert!(
+                        step.contains("MTU") && step.contains(&format!("ping -M do -s {size} {address}")),
+                        "{step}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]

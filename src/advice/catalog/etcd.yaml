@@ -476,6 +476,7 @@ steps:
     kind: inspect
     text: Check connectivity on port 2380 between {node} and the other members, and look for peer certificate errors
     command: talosctl -n {address} logs etcd
+    note: "Test the MTU from a host in the nodes' network: `$ ping -M do -s {ping-size} {address}`."
     needs: [talos-api, peers]
   rule-out-overloaded-member:
     kind: fix
@@ -486,6 +487,7 @@ steps:
     kind: inspect
     text: Check connectivity on port 2380 between {node} and the other members, in both directions
     command: nc -zvw3 {other} 2380
+    note: "That passes with a wrong MTU, so also run `$ ping -M do -s {ping-size} {address}` on another node."
     needs: [peers]
   choose-side-first:
     kind: fix
@@ -631,6 +633,7 @@ steps:
     kind: inspect
     text: Check that the members can reach each other on port 2380
     command: nc -zvw3 {other} 2380
+    note: "That passes with a wrong MTU, so also run `$ ping -M do -s {ping-size} {any}` on another node."
     needs: [peers]
   check-election-errors:
     kind: inspect

@@ -96,8 +96,12 @@ steps:
   check-lossy-link:
     kind: inspect
     text: >-
-      On {node}, check the network interface for errors and drops, and the firewall for rate limits. Then check the
-      cable, the bond and the switch port. Restarts do not help.
+      Test the MTU from another host: {command}. On {node}, check the network interface for errors and drops, and the
+      firewall for rate limits. Then check the cable, the bond and the switch port. Restarts do not help.
+    command: ping -M do -s {ping-size} {address}
   check-path-from-defib:
     kind: inspect
-    text: Check the network path between defib's host and the nodes. Other clients on that path are affected too.
+    text: >-
+      Check the network path between defib's host and the nodes, and its MTU: {command}. Other clients on that path are
+      affected too.
+    command: ping -M do -s {ping-size} {any}

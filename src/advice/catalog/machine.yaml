@@ -670,7 +670,7 @@ steps:
   test-path-mtu:
     kind: inspect
     text: Test the path MTU from defib's host[[ and from another node]]
-    command: ping -M do -s 1472 {address}
+    command: ping -M do -s {ping-size} {address}
   align-mtu:
     kind: fix
     text: Set the same MTU on the node, its bridge, its switch and every tunnel on the path.
