@@ -5,6 +5,7 @@
 
 mod etcd;
 mod jobs;
+mod own_link;
 mod power;
 mod settling;
 mod topology;

@@ -57,6 +57,8 @@ pub(crate) struct ScenarioWorld {
     jobs: SimJobs,
     pub(super) api_objects: SimApiObjects,
     is_defib_isolated: bool,
+    /// Added to the time of every successful probe.
+    link_delay: Duration,
     vip_holder: NodeName,
     is_vip_holder_ready: bool,
     credentials: Vec<CredentialInfo>,
@@ -89,6 +91,7 @@ impl ScenarioWorld {
             jobs: SimJobs::default(),
             api_objects: SimApiObjects::default(),
             is_defib_isolated: false,
+            link_delay: Duration::ZERO,
             vip_holder: nodes.iter().find(|node| topology.runs_apiserver(node)).cloned().unwrap_or_default(),
             is_vip_holder_ready: true,
             topology,
@@ -105,6 +108,7 @@ impl ScenarioWorld {
         self.network_checks = SimResponse::Healthy;
         self.is_quorum_lost = false;
         self.is_defib_isolated = false;
+        self.link_delay = Duration::ZERO;
         self.is_vip_holder_ready = true;
         self.credentials = credentials::initial_credentials(&self.configured_credentials);
         self.node_leases.stopped_count = 0;
@@ -187,6 +191,9 @@ impl ScenarioWorld {
                 self.node_leases.stopped_at = now;
             }
             ("observer", "cut off" | "connected") => self.is_defib_isolated = clause == "cut off",
+            ("observer", _) if clause.starts_with("link delay ") => {
+                self.link_delay = parse_duration(&clause["link delay ".len()..])?;
+            }
             ("quorum" | "observer", _) => return Ok(false),
             _ => return Err(format!("unknown subject `{subject}`")),
         }
@@ -344,7 +351,7 @@ impl ScenarioWorld {
                 } else {
                     self.jobs.latency(kind)
                 };
-                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), latency + read_time)
+                (ProbeOutcome::Succeeded(self.probe_data(target, kind, sent_at)), latency + read_time + self.link_delay)
             }
             SimResponse::NameNotResolved => {
                 let error = "cannot resolve api.example.org (Name or service not known)".to_owned();
@@ -419,6 +426,7 @@ impl ScenarioWorld {
                     "certificate of {}",
                     self.endpoint_node.as_ref().unwrap_or(&self.vip_holder)
                 ),
+                connect_duration: self.link_delay,
                 ..VipStatus::default()
             }),
             (_, ProbeKind::ControlPlaneObjects) => self.api_objects.probe_data(self, sent_at),

@@ -2,7 +2,7 @@
 //!
 //! Raised at [`READYZ_LATENCY_THRESHOLD`], clears below [`READYZ_LATENCY_CLEAR_THRESHOLD`]. One second is the
 //! Kubernetes SLO for a single-object request (SIG Scalability, API call latency). A healthy server answers
-//! `/readyz` within milliseconds.
+//! `/readyz` within milliseconds. The delay of defib's own link does not count.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit, describe_crossed_threshold};
@@ -14,7 +14,8 @@ use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-slow",
-    description: "the API server is ready, but `/readyz` takes 1 s or more (resolves below 500 ms)",
+    description: "the API server is ready, but `/readyz` takes 1 s or more, without the delay of defib's own \
+                  link (resolves below 500 ms)",
     title: "the API server on {node} is responding slowly",
     past_title: "the API server on {node} was responding slowly",
     component: Component::Apiserver,
@@ -61,9 +62,14 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     if !apiserver_status.is_ready || apiserver_status.readyz_latency < view.threshold_duration(threshold) {
         return RuleVerdict::ConditionAbsent;
     }
+    let link_delay = view.own_link_delay();
+    let latency = apiserver_status.readyz_latency.saturating_sub(link_delay);
+    if latency < view.threshold_duration(threshold) {
+        return RuleVerdict::ConditionAbsent;
+    }
     let limit = view.threshold_duration(&READYZ_LATENCY_THRESHOLD);
     let is_slow = |peer: &&NodeName| match view.node_probe_data::<ApiserverStatus>(peer) {
-        Ok(server) => server.is_ready && server.readyz_latency >= limit,
+        Ok(server) => server.is_ready && server.readyz_latency >= limit + link_delay,
         Err(_) => view
             .lookup_node_probe(peer, ProbeKind::Apiserver)
             .failure()
@@ -75,11 +81,16 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let is_majority = slow > 1 && slow * 2 > total;
     let suffix =
         if is_majority { format!("; {slow} of {total} API servers are slow or unresponsive") } else { String::new() };
+    let link = if link_delay.is_zero() {
+        String::new()
+    } else {
+        format!(", plus {} on defib's own link", HumanDuration(link_delay))
+    };
     RuleVerdict::raised(format!(
-        "/readyz latency is {} ({}){suffix}",
-        HumanDuration(apiserver_status.readyz_latency),
+        "/readyz latency is {} ({}){link}{suffix}",
+        HumanDuration(latency),
         describe_crossed_threshold(
-            apiserver_status.readyz_latency >= limit,
+            latency >= limit,
             HumanDuration(limit),
             HumanDuration(view.threshold_duration(&READYZ_LATENCY_CLEAR_THRESHOLD))
         )
