@@ -2,6 +2,7 @@
 
 use defib_engine::diagnosis::placeholders::{self, Placeholder};
 use defib_engine::diagnosis::{DatastoreLocation, ObservedNodeCondition as Observed};
+use defib_engine::incident::etcd_restore_plan::QuorumOutlook;
 use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{NodeProgram, PodStartFailureKind, ServiceState};
 use defib_engine::platform::Platform;
@@ -34,6 +35,9 @@ pub(crate) enum Condition {
     HasCpuPriority,
     /// One of defib's repairs has failed on the node during the incident.
     RepairFailed,
+    /// No etcd member is known to have the cluster's data, but there is a good backup.
+    OnlyBackupHasData,
+    BackupEncrypted,
 }
 
 const fn pod_not_started(kind: PodStartFailureKind) -> Observed {
@@ -61,6 +65,8 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("member-absent", Condition::MemberAbsent),
     ("has-cpu-priority", Condition::HasCpuPriority),
     ("repair-failed", Condition::RepairFailed),
+    ("only-backup-has-data", Condition::OnlyBackupHasData),
+    ("backup-encrypted", Condition::BackupEncrypted),
     ("node-access-down", Condition::OnNode(&[Observed::NodeAccessDown])),
     ("upgrading", Condition::OnNode(&[Observed::Upgrading])),
     ("resetting", Condition::OnNode(&[Observed::Resetting])),
@@ -168,6 +174,11 @@ impl Condition {
             Condition::Log(programs) => subject.program.is_some_and(|program| programs.contains(&program)),
             Condition::EmptyValue(placeholder) => vars.value(placeholder) == Some(""),
             Condition::HasValue(placeholder) => vars.value(placeholder).is_some_and(|value| !value.is_empty()),
+            Condition::OnlyBackupHasData => {
+                status.etcd_restore_plan.as_ref().is_some_and(|plan| plan.outlook == QuorumOutlook::NoMemberHasData)
+                    && context.last_good_backup_age().is_some()
+            }
+            Condition::BackupEncrypted => status.backups.as_ref().is_some_and(|backups| backups.is_last_good_encrypted),
             Condition::HasCpuPriority => vars.has_cpu_priority,
             Condition::RepairFailed => status.failed_actions(vars.node).next().is_some(),
         }

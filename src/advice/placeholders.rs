@@ -1,9 +1,12 @@
 //! The placeholders in the templates of steps, and how each type of value is substituted into a command.
 
+use std::time::Duration;
+
 use defib_engine::diagnosis::ObservedNodeCondition;
 use defib_engine::diagnosis::placeholders::{self, Placeholder, PlaceholderValues};
 use defib_engine::observation::DefibLocation;
 use defib_engine::platform::Platform;
+use defib_engine::time::HumanDuration;
 
 use crate::CommandScope;
 
@@ -47,6 +50,8 @@ pub struct TemplateVars<'a> {
     pub platform: Platform,
     /// Leaves out the text between double brackets, which is about other nodes.
     pub is_only_node: bool,
+    /// `{backup-age}`: the age of the last good backup, rounded up to minutes so that the step rarely changes.
+    pub backup_age: Option<Duration>,
     pub command_scope: CommandScope<'a>,
 }
 
@@ -105,7 +110,10 @@ impl TemplateVars<'_> {
             None => "ADDRESS".to_owned(),
         };
         let is_ipv6 = self.node_address.or(self.responding_node_address).is_some_and(|address| address.contains(':'));
+        let in_minutes = |age: Duration| HumanDuration(Duration::from_secs(age.as_secs().div_ceil(60).max(1) * 60));
+        let backup_age = self.backup_age.map(|age| in_minutes(age).to_string());
         let placeholders = [
+            ("{backup-age}", TemplateValue::Name(backup_age.as_deref()), "AGE"),
             ("{ping-size}", TemplateValue::Number(Some(if is_ipv6 { IPV6_PING_BYTES } else { IPV4_PING_BYTES })), ""),
             ("{node}", TemplateValue::Name(self.node), "NODE"),
             ("{address}", TemplateValue::Address(self.node_address), &address_fallback),

@@ -1,5 +1,7 @@
 //! Selects the steps for a finding, and adapts each to what works and what the cluster can afford.
 
+use std::time::Duration;
+
 use defib_engine::diagnosis::{
     ClusterEnvironment, DatastoreLocation, DiagnosisRule, ObservedNodeCondition as Observed,
 };
@@ -77,6 +79,10 @@ impl StepContext<'_> {
 
     pub(crate) fn is_only_node(&self) -> bool {
         self.status.node_metrics.len() == 1
+    }
+
+    pub(crate) fn last_good_backup_age(&self) -> Option<Duration> {
+        Some(self.status.evaluated_at.wall.duration_since(self.status.backups.as_ref()?.last_good_at?))
     }
 
     fn select_list(&self, lists: &'static [StepList], subject: Subject) -> Vec<Selection<'static>> {
@@ -260,7 +266,12 @@ impl StepContext<'_> {
     }
 
     fn render(&self, template: &str) -> Option<StepText> {
-        let vars = TemplateVars { platform: self.environment.platform, is_only_node: self.is_only_node(), ..self.vars };
+        let vars = TemplateVars {
+            platform: self.environment.platform,
+            is_only_node: self.is_only_node(),
+            backup_age: self.last_good_backup_age(),
+            ..self.vars
+        };
         StepText::from_template(template, &vars)
     }
 }

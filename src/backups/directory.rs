@@ -174,6 +174,9 @@ impl BackupDirectory {
             }),
             newest_verdict: newest.and_then(Backup::verdict),
             last_good_at: inventory.last_good().map(|backup| backup.id.taken_at),
+            is_last_good_encrypted: inventory
+                .last_good()
+                .is_some_and(|backup| backup.file == backup.id.file_name(FileKind::EncryptedSnapshot)),
             last_error: state.snapshot_error.clone(),
             upload_error: state.upload_error.clone(),
             damaged_files: paths_of(&|backup| backup.is_damaged),

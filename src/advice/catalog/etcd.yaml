@@ -51,7 +51,12 @@ findings:
       steps: [check-joining-member, talos-remove-unstarted-member, restore-from-working-member]
     - steps: [set-up-etcdctl, start-or-remove-new-member, force-new-cluster]
   etcd-force-new-cluster: [remove-force-new-cluster]
-  etcd-data-lost: [keep-all-data, accept-etcd-data]
+  etcd-data-lost:
+    - when: [talos, only-backup-has-data]
+      steps: [restore-last-backup, accept-etcd-data]
+    - when: [only-backup-has-data]
+      steps: [keep-all-data, name-last-backup, accept-etcd-data]
+    - steps: [keep-all-data, accept-etcd-data]
   etcd-corrupt:
     - when: [talos]
       steps: [snapshot-healthy-member, recover-corrupt-member, talos-replace-corrupt-member]
@@ -585,6 +590,32 @@ steps:
     kind: fix
     text: Do not erase, reset or replace any node yet. To see who has the data and how to restore it, run {command}.
     command: defib explain
+  restore-last-backup:
+    kind: restore
+    cost: The last good backup is {backup-age} old. A restore stops the API, and loses every later change.
+    text: Do not erase any data. Review and confirm the restore
+    command: defib recover --restore-etcd --snapshot latest
+    variants:
+      - when: [talos, backup-encrypted]
+        cost: >-
+          The last good backup is {backup-age} old. A restore erases and reboots the control plane nodes, and loses
+          every later change.
+        text: Review and confirm the restore, with the backup's private key and an `os:admin` talosconfig
+        command: defib recover --restore-etcd --snapshot latest --age-identity FILE --admin-talosconfig FILE
+      - when: [talos]
+        cost: >-
+          The last good backup is {backup-age} old. A restore erases and reboots the control plane nodes, and loses
+          every later change.
+        text: Review and confirm the restore, with an `os:admin` talosconfig
+        command: defib recover --restore-etcd --snapshot latest --admin-talosconfig FILE
+      - when: [backup-encrypted]
+        cost: The last good backup is {backup-age} old. A restore stops the API, and loses every later change.
+        text: Do not erase any data. Review and confirm the restore, with the backup's private key
+        command: defib recover --restore-etcd --snapshot latest --age-identity FILE
+  name-last-backup:
+    kind: inspect
+    text: The last good backup is {backup-age} old. List the backups
+    command: defib snapshot --list
   accept-etcd-data:
     kind: fix
     text: Only if you restored or rebuilt etcd on purpose, confirm that

@@ -12,7 +12,10 @@ situations:
       - steps: [raise-quota-offline, set-up-etcdctl, disarm-after-start]
   guided-data-repair:
     placement: instead
-    steps: [recover-restore-etcd, accept-etcd-data]
+    steps:
+      - when: [only-backup-has-data]
+        steps: [restore-last-backup, accept-etcd-data]
+      - steps: [recover-restore-etcd, accept-etcd-data]
   defragment:
     placement: second
     steps:

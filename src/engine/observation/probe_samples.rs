@@ -230,6 +230,7 @@ pub struct SnapshotStatus {
     pub newest_verdict: Option<BackupVerdict>,
     /// When the newest backup that passed its checks was taken.
     pub last_good_at: Option<UnixMs>,
+    pub is_last_good_encrypted: bool,
     /// `None` if the last attempt to update the bucket succeeded.
     pub upload_error: Option<String>,
     /// The paths of the first few backups that differ from their records.

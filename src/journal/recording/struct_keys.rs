@@ -421,6 +421,7 @@ fields! {
         last_error: "failed",
         newest_verdict: "verdict",
         last_good_at: "last_good_at",
+        is_last_good_encrypted: "last_good_encrypted" or false,
         upload_error: "upload_error",
         damaged_files: "damaged" or Vec::new(),
         future_files: "future" or Vec::new(),

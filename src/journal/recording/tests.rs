@@ -152,6 +152,7 @@ fn optional_probe_events() -> [EngineEvent; 13] {
         damaged_files: vec!["a.db".to_owned()],
         future_files: vec!["b.db".to_owned()],
         is_upload_withheld: true,
+        is_last_good_encrypted: true,
     };
     let last_line_age = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
     let unauthenticated_kernel_logs = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();

@@ -207,6 +207,10 @@ impl ScenarioWorld {
                 self.snapshots.newest_snapshot =
                     Some(SnapshotInfo { taken_at: wall_clock_at(now), size_bytes: 40_000_000 })
             }
+            ["last", "good", kind @ ("plain" | "encrypted")] => {
+                self.snapshots.last_good_at = Some(wall_clock_at(now));
+                self.snapshots.is_last_good_encrypted = *kind == "encrypted";
+            }
             ["empty"] => self.snapshots.newest_verdict = Some(BackupVerdict::Empty),
             ["shrunk"] => {
                 self.snapshots.newest_verdict =

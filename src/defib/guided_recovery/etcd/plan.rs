@@ -51,6 +51,9 @@ pub(crate) struct RestoreSource {
     /// Of that file, as the operator has confirmed it. `None` in the plans of older versions.
     #[serde(default)]
     pub(crate) snapshot_sha256: Option<String>,
+    /// When the snapshot was taken, in Unix milliseconds, if it is named like one of defib's backups.
+    #[serde(default)]
+    pub(crate) taken_at_ms: Option<i64>,
     pub(crate) revision: u64,
     pub(crate) key_count: Option<u64>,
     /// The highest revision on any reachable node, except those of [`RecoveryPlan::discarded`].

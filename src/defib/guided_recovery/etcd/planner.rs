@@ -84,6 +84,7 @@ impl Restore<'_> {
         Ok(RestoreSource {
             snapshot_file: request.snapshot_file.clone(),
             snapshot_sha256: snapshot.as_ref().map(|snapshot| snapshot.sha256.clone()),
+            taken_at_ms: snapshot.as_ref().and_then(OpenedSnapshot::taken_at).map(|at| at.0),
             opened_snapshot: snapshot.map(|snapshot| snapshot.file),
             revision,
             key_count,

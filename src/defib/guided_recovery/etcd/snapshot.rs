@@ -37,6 +37,13 @@ pub(crate) struct OpenedSnapshot {
     pub(crate) content: DatabaseContent,
 }
 
+impl OpenedSnapshot {
+    /// Only the name of a backup says that. A file's own times change when it is copied.
+    pub(crate) fn taken_at(&self) -> Option<UnixMs> {
+        BackupId::parse(self.name.file_name()?.to_str()?).map(|(id, _)| id.taken_at)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotOrigin {
     ThisCluster,

@@ -236,6 +236,7 @@ fn restore_plan(revision: u64, newest_revision: u64) -> RecoveryPlan {
         snapshot_sha256: None,
         snapshot_file: None,
         opened_snapshot: None,
+        taken_at_ms: None,
         revision,
         key_count: None,
         newest_revision,

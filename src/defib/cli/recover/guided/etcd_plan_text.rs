@@ -3,8 +3,10 @@
 use defib_clusters::guided_recovery::etcd_node_state::DatabaseState;
 use defib_engine::observation::ClusterUid;
 use defib_engine::reason::join_with_and;
-use defib_engine::time::HumanDuration;
+use defib_engine::time::{HumanDuration, UnixMs};
 use defib_presentation::plural::pluralize;
+use defib_system::clock::Clock;
+use defib_system::wall_clock;
 
 use super::talos_plan_text;
 use crate::cli::shell_quote;
@@ -106,6 +108,24 @@ pub(super) fn step_lines(plan: &RecoveryPlan, store: &PlanStore) -> Vec<String> 
     lines
 }
 
+fn describe_loss(data: &RestoreSource, now: UnixMs) -> String {
+    let RestoreSource { revision, newest_revision, .. } = *data;
+    let period = data.taken_at_ms.map(UnixMs).filter(|at| *at <= now).map(|at| {
+        let age = HumanDuration(now.duration_since(at));
+        format!("of the last {age} (since {}, revision {revision})", wall_clock::format_utc_date_time(at.0))
+    });
+    match period {
+        Some(period) if newest_revision > revision => {
+            format!("ALL CHANGES {period}; a node has reached revision {newest_revision}")
+        }
+        Some(period) => format!("all changes {period}"),
+        None if newest_revision > revision => {
+            format!("ALL CHANGES after revision {revision}; a node has reached revision {newest_revision}")
+        }
+        None => format!("any change after revision {revision}, such as the last writes before the outage"),
+    }
+}
+
 fn restore_lines(plan: &RecoveryPlan, data: &RestoreSource) -> Vec<String> {
     let revision = data.revision;
     let source = match &data.snapshot_file {
@@ -115,11 +135,7 @@ fn restore_lines(plan: &RecoveryPlan, data: &RestoreSource) -> Vec<String> {
             None => file.display().to_string(),
         },
     };
-    let loss = if data.newest_revision > revision {
-        format!("ALL CHANGES after revision {revision}; a node has reached revision {}", data.newest_revision)
-    } else {
-        format!("any change after revision {revision}, such as the last writes before the outage")
-    };
+    let loss = describe_loss(data, Clock::start().now().wall);
     let mut lines = vec![
         format!("Restore etcd to revision {revision}"),
         format!("  Source: {source}"),
@@ -208,4 +224,21 @@ pub(super) fn join_names<'a>(nodes: impl Iterator<Item = &'a PlannedNode>) -> St
     let mut names = Vec::from_iter(nodes.map(|node| node.name.clone()));
     names.sort();
     join_with_and(&names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_is_a_time_unless_the_date_of_the_backup_is_unknown_or_in_the_future() {
+        let older_plan = r#"{"revision": 5901, "newest_revision": 142, "powered_off_nodes": []}"#;
+        let loss = |taken_at_ms| {
+            describe_loss(&RestoreSource { taken_at_ms, ..serde_json::from_str(older_plan).unwrap() }, UnixMs(125_000))
+        };
+        assert!(loss(Some(0)).starts_with("all changes of the last 2m05s (since 1970-01-01"), "{}", loss(Some(0)));
+        for unusable in [None, Some(126_000)] {
+            assert!(loss(unusable).starts_with("any change after revision 5901"));
+        }
+    }
 }

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use defib_backups::database::ObjectCounts;
 use defib_backups::encryption::DecryptError;
-use defib_backups::names::BackupId;
 use defib_backups::unpack::{Format, UnpackError};
 use defib_config::ClusterConfig;
 use defib_engine::platform::Platform;
@@ -22,9 +21,8 @@ pub(super) fn snapshot_lines(
     cluster: &ClusterConfig,
 ) -> Vec<String> {
     let ObjectCounts { objects, namespaces, nodes, secrets, .. } = snapshot.content.counts;
-    let parsed = snapshot.name.file_name().and_then(|name| BackupId::parse(name.to_str()?));
     let now = Clock::start().now().wall;
-    let age = parsed.map(|(BackupId { taken_at, .. }, _)| {
+    let age = snapshot.taken_at().map(|taken_at| {
         if taken_at > now {
             ", whose date is in the future,".to_owned()
         } else {
