@@ -95,29 +95,23 @@ impl NodeLogs {
             .cloned()
             .collect();
         let received = NodeLogs { kernel_lines, ..NodeLogs::default() };
-        if received.kernel_lines.is_empty() {
-            return None;
-        }
-        let mut kills = OomKillCollector::default();
-        for (message, at) in &received.kernel_lines {
-            kills.push_line(&format!("kern: err: [{}]: {message}", log_timestamp(*at)));
-        }
-        let oom_kills = kills.finish(&[], wall_clock_at(probe_sent_at).0).oom_kills;
-        Some(KernelLog { oom_kills, ..received.kernel_log(probe_sent_at) })
+        if received.kernel_lines.is_empty() { None } else { Some(received.kernel_log(probe_sent_at)) }
     }
 
     /// Parses the node's kernel log.
     pub(crate) fn kernel_log(&self, probe_sent_at: MonotonicTime) -> KernelLog {
+        let mut kills = OomKillCollector::default();
         let mut disks = DiskErrorCollector::default();
         let mut kernel_faults = KernelLogFaultCollector::default();
         for (message, at) in &self.kernel_lines {
             let facility_and_level = if message.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{facility_and_level}: [{}]: {message}", log_timestamp(*at));
+            kills.push_line(&line);
             disks.push_line(&line);
             kernel_faults.push_line(&line);
         }
         let now = wall_clock_at(probe_sent_at).0;
-        KernelLog { disk_errors: disks.finish(now), kernel_faults: kernel_faults.finish(now), ..KernelLog::default() }
+        KernelLog { disk_errors: disks.finish(now), kernel_faults: kernel_faults.finish(now), ..kills.finish(&[], now) }
     }
 }
 

@@ -397,8 +397,10 @@ impl SimNode {
             ProbeKind::KernelLog => {
                 let kill =
                     |(process, at): &(&str, MonotonicTime)| self.metrics.oom_kill(process, sent_at.duration_since(*at));
-                let oom_kills = self.oom_kills.iter().map(kill).collect();
-                ProbeData::KernelLog(KernelLog { oom_kills, ..self.logs.kernel_log(sent_at) })
+                let log = self.logs.kernel_log(sent_at);
+                // A script that states its kills may log the same ones.
+                let stated = Vec::from_iter(self.oom_kills.iter().map(kill));
+                ProbeData::KernelLog(if stated.is_empty() { log } else { KernelLog { oom_kills: stated, ..log } })
             }
             ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,

@@ -1,6 +1,7 @@
 //! A machine that is low on memory: the kernel will soon OOM-kill a process.
 //!
-//! Raised below [`AVAILABLE_OPEN_THRESHOLD`] % of `MemAvailable`, clears at [`AVAILABLE_CLEAR_THRESHOLD`] %.
+//! Raised below [`AVAILABLE_OPEN_THRESHOLD`] % of `MemAvailable`, clears at [`AVAILABLE_CLEAR_THRESHOLD`] %. Recent
+//! OOM kills prove the shortage sooner: Talos's OOM controller keeps some memory free by killing pods.
 //! Source: incident B (see `docs/incidents`). The kernel kept killing the API server on a machine of 3 GiB, and nobody
 //! saw that it was short of memory.
 
@@ -10,15 +11,16 @@ use crate::diagnosis::oom_analysis::{self, MIB};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{MachineMetrics, NodeName, ProbeKind};
+use crate::observation::{MachineMetrics, NodeName, OomKill, OomScope, ProbeKind};
 use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
+use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-memory-short",
-    description: "less than 10% of the node's memory is available (resolves at 15%). The API server or another \
-                  process may soon be OOM-killed",
+    description: "less than 10% of the node's memory is available, or less than 15% after an OOM kill (resolves at \
+                  15%). The API server or another process may soon be OOM-killed",
     title: "{node} is low on memory",
     past_title: "{node} was low on memory",
     component: Component::Memory,
@@ -56,6 +58,20 @@ pub(crate) static AVAILABLE_CLEAR_THRESHOLD: Threshold = Threshold {
     default_value_source: "1.5 times the firing threshold",
 };
 
+/// An older kill says nothing about the present.
+const OOM_KILL_WINDOW: Duration = Duration::from_secs(300);
+
+/// Whether the node, and not only one pod, ran out of memory. Talos logs neither a report nor its victim's size.
+fn shows_node_shortage(kill: &OomKill) -> bool {
+    kill.kernel_report.as_ref().map_or(kill.rss_bytes == 0, |report| report.scope != OomScope::Pod)
+}
+
+/// Returns the ages of the recent kills that show a shortage, oldest first.
+fn recent_kill_ages(view: &ClusterView<'_>, node: &NodeName) -> Vec<Duration> {
+    let kills = oom_analysis::oom_kills_since_memory_increase(view, node).unwrap_or_default().into_iter();
+    kills.filter(|(kill, age)| *age < OOM_KILL_WINDOW && shows_node_shortage(kill)).map(|(_, age)| age).collect()
+}
+
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let machine = match view.node_probe_data::<MachineMetrics>(node) {
         Ok(machine) => machine,
@@ -70,8 +86,12 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
         ));
     };
     let limit = view.threshold_as_integer(&AVAILABLE_OPEN_THRESHOLD);
-    let active_limit = if finding_was_open { view.threshold_as_integer(&AVAILABLE_CLEAR_THRESHOLD) } else { limit };
-    if percent >= active_limit {
+    let clear_limit = view.threshold_as_integer(&AVAILABLE_CLEAR_THRESHOLD);
+    if percent >= clear_limit.max(limit) {
+        return RuleVerdict::ConditionAbsent;
+    }
+    let kill_ages = if percent < limit { Vec::new() } else { recent_kill_ages(view, node) };
+    if percent >= limit && !finding_was_open && kill_ages.is_empty() {
         return RuleVerdict::ConditionAbsent;
     }
     let available_mib = available / MIB;
@@ -79,11 +99,15 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let growth = oom_analysis::describe_memory_growth(view, node, Duration::ZERO);
     let swap =
         machine.swap.map(|swap| format!(", and {} MiB of swap is in use", swap.used_bytes / MIB)).unwrap_or_default();
-    let bound =
-        if percent < limit { format!("threshold {limit}") } else { format!("the finding resolves at {active_limit}") };
+    let bound = match kill_ages.last() {
+        Some(age) => format!("the last OOM kill was {} ago", HumanDuration(*age)),
+        None if percent < limit => format!("threshold {limit}%"),
+        None => format!("the finding resolves at {clear_limit}%"),
+    };
+    let sample_age = view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now);
     RuleVerdict::raised(format!(
-        "available memory is {available_mib} MiB of {total_mib} MiB ({percent}%, {bound}%){swap}{growth}"
+        "available memory is {available_mib} MiB of {total_mib} MiB ({percent}%, {bound}){swap}{growth}"
     ))
-    .with_time_since_onset(view.lookup_node_probe(node, ProbeKind::MachineMetrics).request_age(view.now))
-    .mark_severe_if(percent * 2 <= limit)
+    .with_time_since_onset(kill_ages.first().map_or(sample_age, |age| sample_age.max(*age)))
+    .mark_severe_if(percent * 2 <= limit || !kill_ages.is_empty())
 }
