@@ -169,6 +169,23 @@ classes:
         intro: Check the runtime's logs and configuration.
         text: If the runtime hangs, reboot the node. If the errors began after an upgrade, roll back.
         stops: node
+  static-pod-stuck:
+    problem: that the kubelet cannot start or stop a control plane pod
+    kind: fix
+    actions: [restart-service kubelet]
+    text: >-
+      Check that the container runtime responds. Then restart the kubelet, unless {node} is under maintenance. Do not
+      restore or erase etcd's data.
+    variants:
+      - when: [kubeadm]
+        text: >-
+          Check that the container runtime responds. Unless {node} is under maintenance, restart the kubelet, which
+          leaves running pods alone
+        command: systemctl restart kubelet
+        needs: [shell]
+      - unless: [talos]
+        text: Check that the container runtime responds. Then restart the service that runs the kubelet on {node}.
+        stops: node
   lease-lost:
     problem: a lost leader election
     kind: fix

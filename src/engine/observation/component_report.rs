@@ -199,6 +199,8 @@ listed_enum! {
         /// A component could not renew its leader election lease.
         LeaseLost,
         ProcessCrash,
+        /// The kubelet times out while it stops or starts a control plane pod.
+        StaticPodStuck,
         Other,
     }
 }

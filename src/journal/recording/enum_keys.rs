@@ -308,6 +308,7 @@ variants! {
         SlowDatastore: "SlowDatastore",
         LeaseLost: "LeaseLost",
         ProcessCrash: "ProcessCrash",
+        StaticPodStuck: "StaticPodStuck",
         KubeletCredential: "KubeletCredential",
         MissingFile: "MissingFile",
         CertificateTrust: "CertificateTrust",

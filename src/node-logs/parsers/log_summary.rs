@@ -62,6 +62,12 @@ const CLEAN_STOP_PHRASE: &str = "exited with code 143 (terminated)";
 /// Talos logs these when a service has exited or could not be started.
 const TALOS_SERVICE_FAILURE_PHRASES: &str = "](failed): |](waiting): error running";
 
+/// The kubelet begins with these words whatever keeps it from starting or stopping a pod.
+const POD_SYNC_FAILURE_PREFIX: &str = "Error syncing pod";
+/// How the kubelet's text and JSON formats name a control plane pod.
+const CONTROL_PLANE_POD_PHRASES: &str = "kube-system/etcd-|kube-system/kube-apiserver-|kube-system/kube-scheduler-|\
+    kube-system/kube-controller-manager-|:\"kube-apiserver-|:\"kube-scheduler-|:\"kube-controller-manager-";
+
 /// The time on the node that wrote a log.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeClock {
@@ -81,6 +87,8 @@ struct LogEntry {
     statement: String,
     /// The first function of the following stack trace that is not part of the Go runtime.
     panic_frame: Option<String>,
+    /// The kubelet has failed to start or stop a control plane pod.
+    is_static_pod_failure: bool,
 }
 
 /// Summarizes the logs of one node, except those that are empty.
@@ -172,13 +180,17 @@ fn select_other_messages(entries: &[LogEntry]) -> Vec<(&LogEntry, LogMessage)> {
     messages.split_off(messages.len().saturating_sub(MAX_OTHER_MESSAGES))
 }
 
-fn classify(LogEntry { text, statement, .. }: &LogEntry) -> ErrorClass {
+fn classify(LogEntry { text, statement, is_static_pod_failure, .. }: &LogEntry) -> ErrorClass {
     if text.contains("range_response_count:") && number_after(text, " size:") >= Some(MIN_LARGE_READ_BYTES) {
         ErrorClass::LargeRead
     } else if is_slow_datastore_call(text) {
         ErrorClass::SlowDatastore
     } else {
-        classify_log_message(&statement.to_lowercase())
+        match classify_log_message(&statement.to_lowercase()) {
+            // Static pods need no other server, so this timeout is no consequence of an outage.
+            ErrorClass::Connection if *is_static_pod_failure => ErrorClass::StaticPodStuck,
+            class => class,
+        }
     }
 }
 
@@ -242,7 +254,9 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<LogEntr
             Some(LogLevel::Error) if is_exit_with_cause(&text) => Some(LogLevel::Fatal),
             level => level,
         };
-        let entry = LogEntry { age: Duration::ZERO, level, text, statement, panic_frame: None };
+        let is_static_pod_failure =
+            text.starts_with(POD_SYNC_FAILURE_PREFIX) && contains_any(content, CONTROL_PLANE_POD_PHRASES);
+        let entry = LogEntry { age: Duration::ZERO, level, text, statement, panic_frame: None, is_static_pod_failure };
         if program == NodeProgram::Talos && (entry.text.starts_with("task ") || entry.text.contains(" sequence: ")) {
             let warning = || (at_ms, LogEntry { level: Some(LogLevel::Warning), ..entry.clone() });
             unfinished_task = entry.text.ends_with(": starting").then(warning);
