@@ -91,7 +91,7 @@ impl ClusterStateJson {
             page.push_with_hanging_indent(&with_label("also", problem, invocation), TEXT_COLUMN);
         }
         let numbered = self.headline.next_steps.len() > 1;
-        let mut further_steps = TitledList::new("", "more troubleshooting steps");
+        let mut further_steps = TitledList::of_steps("more troubleshooting steps");
         for (number, step) in (1..).zip(&self.headline.next_steps) {
             let label = format!(
                 "{:<5}{}",

@@ -44,6 +44,8 @@ pub(crate) struct TitledList {
     shows_omitted_count: bool,
     /// The list loses entries only after everything else has been shortened.
     truncate_last: bool,
+    /// The reader would take the rest for the whole list, so an omission is noted even if the page gets too long.
+    always_notes_omission: bool,
 }
 
 impl TerminalPage {
@@ -135,19 +137,20 @@ impl TerminalPage {
     pub(crate) fn into_lines(mut self) -> Vec<String> {
         let mut priority_list_truncated = false;
         loop {
-            let lines = self.render(&self.omitted_summary());
+            let lines = self.render(&self.omitted_summary(|_| true));
             if count_terminal_rows(&lines) <= self.max_lines {
                 return lines;
             }
             if self.shorten() {
                 continue;
             }
-            // Drop the omission note too, if that saves the last list or nothing else is left.
-            let without_note = self.render("");
-            if !priority_list_truncated && count_terminal_rows(&without_note) <= self.max_lines
+            // Drop the rest of the omission note too, if that saves the last list or nothing else is left.
+            let is_essential = |part: &PagePart| matches!(part, PagePart::List(list) if list.always_notes_omission);
+            let with_essential_note = self.render(&self.omitted_summary(is_essential));
+            if !priority_list_truncated && count_terminal_rows(&with_essential_note) <= self.max_lines
                 || !self.remove_entry(true)
             {
-                return without_note;
+                return with_essential_note;
             }
             priority_list_truncated = true;
         }
@@ -183,8 +186,8 @@ impl TerminalPage {
     }
 
     /// `2 risks and 5 playbooks`; empty if everything is shown.
-    fn omitted_summary(&self) -> String {
-        let omitted = self.parts.iter().filter_map(|part| match part {
+    fn omitted_summary(&self, is_included: impl Fn(&PagePart) -> bool) -> String {
+        let omitted = self.parts.iter().filter(|part| is_included(part)).filter_map(|part| match part {
             PagePart::List(TitledList { omitted: 1.., shows_omitted_count: false, plural_noun, entries, .. }) => {
                 Some(if entries.is_empty() { (*plural_noun).to_owned() } else { format!("other {plural_noun}") })
             }
@@ -230,7 +233,13 @@ impl TitledList {
             omitted: 0,
             shows_omitted_count: true,
             truncate_last: false,
+            always_notes_omission: false,
         }
+    }
+
+    /// Like [`TitledList::new`], for the later steps of a procedure.
+    pub(crate) fn of_steps(plural_noun: &'static str) -> TitledList {
+        TitledList { always_notes_omission: true, ..TitledList::new("", plural_noun) }
     }
 
     /// Like [`TitledList::new`], for entries that each group several items, so that their number is not shown.
