@@ -5,6 +5,8 @@ mod known_causes;
 mod repairs;
 mod triggers;
 
+use std::time::Duration;
+
 pub use self::known_causes::{CausedFinding, KnownCauses};
 pub use self::triggers::FaultOnset;
 use crate::diagnosis::WorkingApiEvidence;
@@ -20,6 +22,8 @@ use crate::time::UnixMs;
 
 /// More would not fit on the screen.
 const MAX_INDEPENDENT_CAUSES: usize = 2;
+/// A fault that lasts longer no longer comes and goes. Exceeds the longest restart backoff.
+const MAX_RECURRING_EPISODE: Duration = Duration::from_secs(600);
 
 impl ClusterStatus {
     /// Replaces the verdict with the one that follows from the other fields.
@@ -30,6 +34,7 @@ impl ClusterStatus {
         let mut verdict = Verdict {
             level,
             began_at: problem_start(level, &self),
+            recurring_since: first_occurrence(level, &self),
             independent_causes: leading.as_ref().map(|key| independent_causes(&self, key)).unwrap_or_default(),
             evidence_against_outage: evidence_against_outage(&self),
             leading,
@@ -173,6 +178,22 @@ fn evidence_against_outage(status: &ClusterStatus) -> Option<WorkingApiEvidence>
         ObservedNodeCondition::ApiWorksDespiteFailedProbes(evidence) => Some(*evidence),
         _ => None,
     })
+}
+
+fn first_occurrence(level: Level, status: &ClusterStatus) -> Option<UnixMs> {
+    let incident = status.worst_incident()?;
+    let explanation = &incident.explanation;
+    let now = status.evaluated_at;
+    if now.wall.duration_since(problem_start(level, status)?) > MAX_RECURRING_EPISODE {
+        return None;
+    }
+    let opened_at = now.wall.earlier_by(now.monotonic.duration_since(incident.first_opened_at));
+    match level {
+        Level::Outage if explanation.earlier_outage_count > 0 => Some(opened_at),
+        Level::Outage if explanation.outages.len() > 1 => explanation.outages.first().map(|outage| outage.started_at),
+        Level::Degraded if incident.times_opened > 1 => Some(opened_at),
+        _ => None,
+    }
 }
 
 fn problem_start(level: Level, status: &ClusterStatus) -> Option<UnixMs> {

@@ -16,6 +16,8 @@ pub struct Verdict {
     pub cause: Option<CauseAssessment>,
     /// When the outage, else the first failure, else the first risk began.
     pub began_at: Option<UnixMs>,
+    /// When the outage or failure first began, if it has ended and returned within its incident.
+    pub recurring_since: Option<UnixMs>,
     /// What must be repaired besides the leading finding, each with all its nodes.
     pub independent_causes: Vec<Vec<FindingKey>>,
     /// The distinct open risks, the most important first.

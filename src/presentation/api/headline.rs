@@ -59,6 +59,9 @@ pub struct ClusterHeadline {
     pub has_no_impact: bool,
     /// When the state began, in Unix milliseconds, or null if no finding is open.
     pub since_ms: Option<i64>,
+    /// When the state first began, in Unix milliseconds. Absent unless it has ended and returned within its incident.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recurring_since_ms: Option<i64>,
     /// The current outage or one that ended within the last hour, or null if there was none.
     #[serde(default)]
     #[serde(rename = "outage")]
@@ -224,6 +227,7 @@ pub fn build_headline(context: ClusterWithOperatingMode<'_>, status: Option<&Clu
         has_no_impact: has_no_impact.unwrap_or_default(),
         has_certificate_error: verdict.has_certificate_error,
         since_ms: verdict.began_at.map(|began_at| began_at.max(outage_end.unwrap_or(began_at)).0),
+        recurring_since_ms: verdict.recurring_since.map(|at| at.0),
         recent_outage: latest_outage_period(status),
         unconfirmed_fault: if health_level == HealthLevel::Healthy { describe_unconfirmed_fault(status) } else { None },
         log_quotes: describe_log_quotes(status, cause_description.as_deref().unwrap_or_default()),
@@ -261,6 +265,7 @@ fn unevaluated_headline(context: ClusterWithOperatingMode<'_>) -> ClusterHeadlin
         headline_text_parts: None,
         impact: None,
         since_ms: None,
+        recurring_since_ms: None,
         recent_outage: None,
         unconfirmed_fault: None,
         cause_description: None,

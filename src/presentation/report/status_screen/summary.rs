@@ -18,6 +18,8 @@ impl ClusterStateJson {
         let (level, title, sentences) = self.headline.level_title_and_sentence();
         let when = if self.source == ClusterStateSource::OneShotCheck {
             String::new()
+        } else if let Some(since_ms) = self.headline.recurring_since_ms {
+            format!(", on and off for {}", self.elapsed_since(since_ms))
         } else if let Some(since_ms) = self.headline.since_ms {
             format!(", for {}", self.elapsed_since(since_ms))
         } else {
