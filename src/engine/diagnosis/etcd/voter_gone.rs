@@ -39,10 +39,26 @@ pub(crate) fn current_member_list<'a>(view: &ClusterView<'a>) -> Option<&'a Etcd
     view.serving_etcd_nodes().find_map(|node| view.node_probe_data(node).ok())
 }
 
+fn is_in_use(view: &ClusterView<'_>, member: &EtcdMember) -> bool {
+    view.etcd_statuses().any(|status| status.member_id == member.id || status.leader_id == member.id)
+}
+
+/// Returns the members that defib cannot relate to a configured node.
+pub(crate) fn members_without_node<'a>(view: &ClusterView<'a>) -> Vec<&'a EtcdMember> {
+    // k3s and RKE2 add a random suffix to the node's name.
+    let is_named_after_node = |member: &EtcdMember| {
+        let stem = member.name.rsplit_once('-').map_or("", |(stem, _)| stem);
+        view.etcd_nodes().any(|node| is_same_hostname(stem, node))
+    };
+    let members = current_member_list(view).into_iter().flat_map(|list| &list.members);
+    members
+        .filter(|member| !is_in_use(view, member) && find_node(view, member).is_none() && !is_named_after_node(member))
+        .collect()
+}
+
 pub(crate) fn gone_voters(view: &ClusterView<'_>) -> Vec<GoneVoter> {
     let Some(list) = current_member_list(view) else { return Vec::new() };
-    let is_in_use = |id| view.etcd_statuses().any(|status| status.member_id == id || status.leader_id == id);
-    let silent_voters = list.members.iter().filter(|member| !member.is_learner && !is_in_use(member.id));
+    let silent_voters = list.members.iter().filter(|member| !member.is_learner && !is_in_use(view, member));
     let to_gone_voter = |member: &EtcdMember| {
         let node = find_node(view, member);
         let evidence = evidence_of_absence(view, member, node)?;

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::{FindingContext, RootCauseCandidate, Situation};
-use crate::diagnosis::etcd::{self, etcd_service, member_unresponsive_since_start, peer_urls_outdated, voter_state};
+use crate::diagnosis::etcd::{
+    self, etcd_service, member_unresponsive_since_start, peer_urls_outdated, voter_gone, voter_state,
+};
 use crate::diagnosis::oom_analysis::MIB;
 use crate::diagnosis::{Component, apiserver};
 use crate::finding::StackLayer;
@@ -141,6 +143,14 @@ fn add_membership(view: &ClusterView<'_>, finding: &RootCauseCandidate<'_>, cont
     if !unknown.is_empty() {
         context.add_fact(format!("Quorum also counts other voting members ({})", unknown.join("; ")));
         context.set_situation_unless_set(Situation::UnknownVoter);
+    } else if let Some(member) = voter_gone::members_without_node(view).first() {
+        // A node that cannot join has no member ID, so the members cannot be told apart by ID alone.
+        let name = if member.name.is_empty() { "without a name" } else { &member.name };
+        context.add_fact(format!(
+            "The etcd member {name} (ID {:x}) matches no configured node. If it is stale, it can keep a node from \
+             joining",
+            member.id
+        ));
     }
 }
 
