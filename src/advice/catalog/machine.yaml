@@ -140,7 +140,7 @@ findings:
     - when: [talos]
       steps: [check-node-conditions, talos-check-kubelet-logs, interpret-kubelet-logs]
     - steps: [check-services, check-service-logs, interpret-node-conditions]
-  static-pod-failing: [describe-static-pods, check-exited-container]
+  static-pod-failing: [describe-static-pods, check-exited-container, fix-kubelet-probe]
   haproxy-down: [check-haproxy-logs, start-haproxy]
   keepalived-down: [check-keepalived-logs, start-keepalived]
   watchdog-off:
@@ -904,6 +904,16 @@ steps:
     text: Check the state and events of the pods
     command: kubectl -n kube-system describe pods -l tier=control-plane
     needs: [any-apiserver]
+  fix-kubelet-probe:
+    kind: fix
+    text: >-
+      If a probe fails, correct it before the kubelet restarts the container. Probes are anonymous, so the API server
+      must allow anonymous requests to its health endpoints.
+    variants:
+      - when: [talos]
+        text: >-
+          If a probe fails, correct it before the kubelet restarts the container. Probes are anonymous, so on Talos 1.14
+          and later, the `KubeAuthenticationConfig` document must allow anonymous requests to `/livez` and `/readyz`.
   check-exited-container:
     kind: inspect
     text: Check the logs of the container that exited (replace POD with the pod name)

@@ -29,7 +29,8 @@ pub enum SettingName {
     Vip,
     /// The keys and certificates that Talos gives the static pods.
     Secrets,
-    /// The audit, admission, authorization and scheduler configuration that Talos gives the static pods.
+    /// The authentication, authorization, audit, admission and scheduler configuration of Talos's static pods.
+    /// Talos publishes one version for all of them, whose parts differ between releases.
     PolicyFiles,
     /// A file below `/etc/kubernetes`, by its path.
     File(String),
@@ -99,7 +100,7 @@ impl fmt::Display for SettingName {
             SettingName::Firewall => "the firewall",
             SettingName::Vip => "the VIP",
             SettingName::Secrets => "a Kubernetes key or certificate",
-            SettingName::PolicyFiles => "the audit, admission or scheduler policy",
+            SettingName::PolicyFiles => "the authentication, authorization, audit, admission or scheduler policy",
             SettingName::File(path) => path,
         })
     }

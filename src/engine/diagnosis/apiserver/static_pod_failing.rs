@@ -4,6 +4,8 @@
 //! has no effect while another instance is the leader. Modeled on kubernetes-mixin's `KubePodCrashLooping`,
 //! `KubeContainerWaiting` and `KubePodNotReady`.
 
+use std::time::Duration;
+
 use super::mirror_pods::{
     CRASH_LOOP_BACK_OFF, MIN_STABLE_POD_UPTIME, current_mirror_pods, describe_pod, is_crash_looping,
 };
@@ -18,7 +20,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "static-pod-failing",
     description: "according to its pod status, etcd or the API server on this node is running but has been \
                   crash-looping, or kube-controller-manager or kube-scheduler cannot start or has not become ready \
-                  for 2 minutes. Evaluated only without Talos",
+                  for 2 minutes, or the kubelet's probes of any of them have been failing for 1 minute",
     title: "a control plane pod on {node} is failing",
     past_title: "a control plane pod on {node} was failing",
     // The rule covers several pods, so it is filed under the kubelet that runs them.
@@ -39,6 +41,9 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
 /// The waiting reasons of a normal start, and the one that the crash loop rules report.
 const IGNORED_WAITING_REASONS: [&str; 3] = ["ContainerCreating", "PodInitializing", CRASH_LOOP_BACK_OFF];
 
+/// A start takes less, including the kubelet's delay in reporting it. A startup probe kills a pod after four minutes.
+const MAX_PROBE_FAILURE_TIME: Duration = Duration::from_secs(60);
+
 fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
     let Some(pods) = current_mirror_pods(view, node) else {
         if finding_was_open {
@@ -50,7 +55,20 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     if failing.is_empty() { RuleVerdict::ConditionAbsent } else { RuleVerdict::raised(failing.join(". ")) }
 }
 
+/// Whether the kubelet's probes keep failing, although the node's API server responds to defib's. Only a probe
+/// keeps a running container from being ready, and each failure is an event.
+fn fails_kubelet_probes(view: &ClusterView<'_>, node: &NodeName, pod: &MirrorPod) -> bool {
+    let changed_at = view.observations.probe_history.apiserver_readiness_changed_at(node);
+    !pod.is_ready
+        && pod.running_for >= Some(MAX_PROBE_FAILURE_TIME)
+        && changed_at.is_none_or(|at| view.now.duration_since(at) >= MAX_PROBE_FAILURE_TIME)
+        && pod.last_warning.is_some()
+}
+
 fn is_failing(view: &ClusterView<'_>, node: &NodeName, pod: &MirrorPod) -> bool {
+    if fails_kubelet_probes(view, node, pod) {
+        return true;
+    }
     if ![CONTROLLER_MANAGER_POD_NAME, SCHEDULER_POD_NAME].contains(&pod.name.as_str()) {
         let finding_was_open = false;
         return is_crash_looping(view, node, pod, finding_was_open);
