@@ -29,8 +29,8 @@ steps:
     kind: inspect
     if-cause-unknown: true
     text: >-
-      Check the firewall rules and connection limits on {node} and on the path from defib's host, and the server's
-      listen address and open files. Restart nothing until then: a restarted program could not connect again.
+      Check that the server on {node} listens and can open files, and the firewall there and on the path from defib's
+      host. Restart nothing that still works: it could not connect again.
   free-node-address:
     text: >-
       Find out which other machine has the address {address}, and remove it from that machine's network configuration.

@@ -103,7 +103,9 @@ messages:
     phrases: [exec format error, executable file not found, illegal instruction, microarchitecture]
   - class: authorization
     phrases: ['forbidden: user', unauthorized, provide credentials, authentication failed, access denied,
-      'statuscode: 401', normalize token, invalid bearer token]
+      'statuscode: 401', normalize token]
+  - class: rejected-token
+    phrases: [invalid bearer token]
   - class: node-address
     phrases: [cannot assign requested address, network is unreachable, default route, link not found,
       no such network interface, find interface, no suitable node ip, 'host''s network interfaces',

@@ -230,9 +230,10 @@ fn needs_troubleshooting_step(
     // The advice for these classes is to replace a member, so it must not name a peer that only reports them.
     let could_blame_healthy_member = !is_on_failing_node
         && matches!(message.class, ErrorClass::DamagedData | ErrorClass::EtcdMembership | ErrorClass::EtcdDataMissing);
-    // If another component has failed, that explains a lost lease or a slow call.
+    // If another component has failed, that explains a lost lease or a slow call. A token is a client's problem.
     let is_consequence = matches!(message.class, ErrorClass::LeaseLost | ErrorClass::SlowDatastore)
-        && relevance != LogRelevance::RootCause;
+        && relevance != LogRelevance::RootCause
+        || message.class == ErrorClass::RejectedToken;
     is_lasting && !could_blame_healthy_member && !is_consequence && (message.class != ErrorClass::Other || is_notable)
 }
 
@@ -314,7 +315,7 @@ fn score(message: &LogMessage, log: &LogSummary, relevance: LogRelevance) -> i32
     };
     let class_score = match message.class {
         ErrorClass::Connection | ErrorClass::ControlPlaneConnection | ErrorClass::LeaseLost => -35,
-        ErrorClass::Other => 0,
+        ErrorClass::Other | ErrorClass::RejectedToken => 0,
         _ => 20,
     };
     // Some programs exit after an ordinary error line.

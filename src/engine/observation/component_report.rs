@@ -178,6 +178,8 @@ listed_enum! {
         DamagedData,
         BrokenBinary,
         Authorization,
+        /// An API server has rejected a client's token. Healthy clusters have a few such clients.
+        RejectedToken,
         NodeAddress,
         SlowDisk,
         OsSetting,
@@ -219,7 +221,7 @@ impl ErrorClass {
 
     /// Whether the class says what is wrong, and not only that something failed.
     pub fn identifies_cause(self) -> bool {
-        self != ErrorClass::Other && !self.is_dependency_unavailable()
+        !matches!(self, ErrorClass::Other | ErrorClass::RejectedToken) && !self.is_dependency_unavailable()
     }
 }
 

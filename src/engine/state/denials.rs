@@ -33,7 +33,7 @@ pub(crate) struct Denials {
 impl Denials {
     pub(crate) fn record_report(&mut self, node: &NodeName, report: &ComponentReport, read_at: MonotonicTime) {
         let is_repeated = |message: &&LogMessage| {
-            message.class == ErrorClass::Authorization
+            matches!(message.class, ErrorClass::Authorization | ErrorClass::RejectedToken)
                 && message.last_occurrence_age <= MAX_RETRY_DELAY
                 && message.first_occurrence_age >= message.last_occurrence_age + MIN_DURATION
         };

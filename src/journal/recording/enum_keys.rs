@@ -307,6 +307,7 @@ variants! {
         LargeRead: "LargeRead",
         SlowDatastore: "SlowDatastore",
         LeaseLost: "LeaseLost",
+        RejectedToken: "RejectedToken",
         ProcessCrash: "ProcessCrash",
         StaticPodStuck: "StaticPodStuck",
         KubeletCredential: "KubeletCredential",

@@ -76,7 +76,12 @@ impl Server {
         let is_still_used = view.lookup_node_probe(node, self.endpoint.probe_kind).probe_data().is_some();
         let state = if is_still_used { "established connections work, but " } else { "" };
         let port = self.endpoint.port_suffix(view);
-        let suspect = self.describe_suspect(view, node, failure);
+        let may_be_stopped = !is_still_used && *failure == ProbeFailure::ConnectionRefused;
+        let suspect = if may_be_stopped {
+            "Either the server does not listen there, or a firewall rejects them".to_owned()
+        } else {
+            self.describe_suspect(view, node, failure)
+        };
         RuleVerdict::raised(format!("{state}new connections{port} fail ({failure}). {suspect}"))
     }
 
@@ -85,6 +90,9 @@ impl Server {
             return None;
         }
         let lookup = view.lookup_node_probe(node, self.endpoint.probe_kind);
+        if self.endpoint.credential_rejection_message(view, node).is_some() {
+            return None;
+        }
         if let Some(failure) = lookup.failure() {
             // If defib has never trusted the server, the fault is in its own configuration: see `trust-mismatch`.
             return Some(failure).filter(|failure| is_known || !matches!(failure, ProbeFailure::Tls { .. }));
