@@ -417,7 +417,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the network of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is losing packets'
           description: |-
-            On NODE, check the network interface for errors and drops, and the firewall for rate limits. Then check the cable, the bond and the switch port. Restarts do not help.
+            Test the MTU from another host: `ping -M do -s 1472 ADDRESS`. On NODE, check the network interface for errors and drops, and the firewall for rate limits. Then check the cable, the bond and the switch port. Restarts do not help.
           runbook_url: http://127.0.0.1:9870/findings#packet-loss
 
       - alert: ControlPlaneClockSourceUnstable
@@ -635,10 +635,10 @@ groups:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is partitioned from its peers'
           description: |-
             On Talos:
-            Check connectivity on port 2380 between NODE and the other members, and look for peer certificate errors: `talosctl -n ADDRESS logs etcd`.
+            Check connectivity on port 2380 between NODE and the other members, and look for peer certificate errors: `talosctl -n ADDRESS logs etcd`. Test the MTU from a host in the nodes' network: `ping -M do -s 1472 ADDRESS`.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
             On kubeadm:
-            Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`.
+            Check connectivity on port 2380 between NODE and the other members, in both directions: `nc -zvw3 OTHER 2380`. That passes with a wrong MTU, so also run `ping -M do -s 1472 ADDRESS` on another node.
             Check the etcd logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
             If the etcd logs show "apply request took too long", the member is overloaded rather than partitioned. The logs identify the slow requests.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-cut-off
@@ -648,7 +648,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: new connections to etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
           description: |-
-            Check the firewall rules and connection limits on NODE and on the path from defib's host, and the server's listen address and open files. Restart nothing until then: a restarted program could not connect again.
+            Check that the server on NODE listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
           runbook_url: http://127.0.0.1:9870/findings#etcd-connections-failing
 
       - alert: ControlPlaneEtcdMembersDisagree
@@ -741,7 +741,7 @@ groups:
             Check the etcd logs: `talosctl -n ADDRESS logs etcd`. Look for timeouts on port 2380 (network or firewall), TLS errors (certificates or clocks) and slow fdatasync (disk).
             Check which etcd members are responding: `defib check`.
             On kubeadm:
-            Check that the members can reach each other on port 2380: `nc -zvw3 OTHER 2380`.
+            Check that the members can reach each other on port 2380: `nc -zvw3 OTHER 2380`. That passes with a wrong MTU, so also run `ping -M do -s 1472 ADDRESS` on another node.
             Check each member's etcd logs for timeouts on port 2380 (network or firewall), TLS errors (certificates or clocks) and slow fdatasync (disk).
           runbook_url: http://127.0.0.1:9870/findings#etcd-no-leader
 
@@ -989,10 +989,10 @@ groups:
           summary: '{{ $labels.cluster }}: new connections to the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
           description: |-
             On Talos:
-            Check the firewall rules and connection limits on NODE and on the path from defib's host, and the server's listen address and open files. Restart nothing until then: a restarted program could not connect again.
+            Check that the server on NODE listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
             On kubeadm:
-            Check the firewall rules and connection limits on NODE and on the path from defib's host, and the server's listen address and open files. Restart nothing until then: a restarted program could not connect again.
+            Check that the server on NODE listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-connections-failing
 
@@ -1061,9 +1061,9 @@ groups:
           summary: '{{ $labels.cluster }}: service account tokens do not work on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
           description: |-
             On Talos:
-            Revert the cluster endpoint or the service account key in the machine configuration of NODE, or accept the earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock.
+            Revert the cluster endpoint or the service account key in the machine configuration of NODE, or accept the earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock. After a revert, restart the pods that got a token in between.
             On kubeadm:
-            Make the API server on NODE accept the earlier issuer, audience and key again. `--service-account-issuer` and `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens fail, check those flags, the signing key and the node's clock.
+            Make the API server on NODE accept the earlier issuer, audience and key again. `--service-account-issuer` and `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens fail, check those flags, the signing key and the node's clock. After a revert, restart the pods that got a token in between.
           runbook_url: http://127.0.0.1:9870/findings#tokens-rejected
 
       - alert: ControlPlaneWritesFailing

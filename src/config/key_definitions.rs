@@ -77,9 +77,9 @@ pub(super) const TOP_LEVEL_KEYS: &[ConfigKeySpec] = &[
     optional(
         "mode",
         Keyword(|| parse::OPERATING_MODE_KEYWORDS.map(|(keyword, _)| keyword).to_vec()),
-        "what defib may do. `observe` changes nothing, `ask` proposes actions and waits for approval, and `act` runs \
+        "what defib may do. `observe` repairs nothing, `ask` proposes actions and waits for approval, and `act` runs \
          the allowed playbooks automatically. The names on screens, `monitor-only`, `approval` and `auto-repair`, \
-         mean the same. Default: `observe`",
+         mean the same. Job checks run in every mode. Default: `observe`",
     ),
     optional("journal", Text, "the journal directory, for defib's exclusive use. Default: `journal`"),
     optional(

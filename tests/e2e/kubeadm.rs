@@ -111,7 +111,7 @@ pub(crate) fn start_with_every_playbook_allowed() -> defib_lab::Lab {
     job_checks::change_objects(&cluster, &[]);
     // The shortest lifetime that Kubernetes grants, so that a rotation takes minutes.
     ssh_setup::edit_config(&cluster, |config| {
-        format!("thresholds: {{ tokens-rejected: {{ token-lifetime: 10m }} }}\n{config}")
+        config.replace("thresholds: { ", "thresholds: { tokens-rejected: { token-lifetime: 10m }, ")
     });
     cluster.lab
 }

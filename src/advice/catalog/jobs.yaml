@@ -39,13 +39,14 @@ steps:
     text: >-
       Make the API server on {node} accept the earlier issuer, audience and key again. `--service-account-issuer` and
       `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens fail, check those
-      flags, the signing key and the node's clock.
+      flags, the signing key and the node's clock. After a revert, restart the pods that got a token in between.
     variants:
       - when: [talos]
         text: >-
           Revert the cluster endpoint or the service account key in the machine configuration of {node}, or accept the
           earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's
-          `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock.
+          `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock. After a
+          revert, restart the pods that got a token in between.
   fix-refused-write:
     text: Correct the policy, quota, role or flag that the error names, or revert the change that preceded it.
   restore-aggregated-api:

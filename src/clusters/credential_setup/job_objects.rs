@@ -1,4 +1,4 @@
-//! The objects with which the daemon tests the control plane's jobs. They are all in one namespace of their own.
+//! The objects with which the daemon tests the control plane's jobs. They have a namespace of their own.
 //!
 //! The role lets defib set the size of one ReplicaSet, and get tokens for one account without rights. It cannot
 //! change what the pods are, and the quota limits how many there are.
@@ -13,16 +13,20 @@ use crate::probing::api_permissions::{JOB_OBJECT_NAME, JOB_PERMISSIONS};
 
 /// One for the test, and two that the quota controller may not have subtracted yet.
 const MAX_PODS: &str = "3";
+/// Above that of most workloads, so that a burst of them is not taken for a stalled scheduler.
+const PRIORITY: u32 = 1_000;
 
 /// Returns the objects in the order in which to create them.
 pub fn job_objects() -> Vec<ManagedObject> {
     let object = |api_version, kind, purpose: &str, content| {
-        let namespace = (kind != "Namespace").then_some(JOB_OBJECT_NAME);
+        let namespace = (!["Namespace", "PriorityClass"].contains(&kind)).then_some(JOB_OBJECT_NAME);
         ManagedObject::new((api_version, kind), namespace, JOB_OBJECT_NAME, vec![purpose.to_owned()], content)
     };
     let quota = json!({ "spec": { "hard": { "pods": MAX_PODS } } });
     let account = json!({ "automountServiceAccountToken": false });
+    let priority = json!({ "value": PRIORITY, "preemptionPolicy": "Never" });
     let mut objects = vec![
+        object("scheduling.k8s.io/v1", "PriorityClass", "lets the pod skip a queue; never preempts", priority),
         object("v1", "Namespace", "holds the objects that test the control plane's jobs", json!({})),
         object("v1", "ResourceQuota", &format!("allows {MAX_PODS} pods"), quota),
         object("v1", "ServiceAccount", "has no rights; the daemon presents its tokens", account),
@@ -57,6 +61,7 @@ fn replica_set() -> Value {
     });
     let pod = json!({
         "serviceAccountName": JOB_OBJECT_NAME,
+        "priorityClassName": JOB_OBJECT_NAME,
         "automountServiceAccountToken": false,
         "affinity": {
             "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } },

@@ -61,7 +61,8 @@ impl ManagedObject {
     fn collection_path(&self) -> String {
         let root = if self.api_version.contains('/') { "apis" } else { "api" };
         let scope = self.namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
-        format!("/{root}/{}{scope}/{}s", self.api_version, self.kind.to_ascii_lowercase())
+        let plural = if self.kind.ends_with('s') { "es" } else { "s" };
+        format!("/{root}/{}{scope}/{}{plural}", self.api_version, self.kind.to_ascii_lowercase())
     }
 
     pub(super) fn path(&self) -> String {
@@ -144,9 +145,8 @@ pub fn render_manifest() -> String {
 /// Returns the arguments of the kubectl command that deletes the objects.
 pub fn kubectl_delete_arguments() -> String {
     let (key, value) = MANAGED_BY_LABEL;
-    format!(
-        "delete clusterrole,clusterrolebinding,role,rolebinding,namespace --all-namespaces --selector {key}={value}"
-    )
+    let kinds = "clusterrole,clusterrolebinding,role,rolebinding,priorityclass,namespace";
+    format!("delete {kinds} --all-namespaces --selector {key}={value}")
 }
 
 /// Compares the objects with those in the cluster. Only reads.

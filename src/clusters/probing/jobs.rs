@@ -197,9 +197,24 @@ impl RequestError {
         RequestError::Refused(response.status, mask_secrets_and_shorten(message))
     }
 
-    /// Whether defib lacks the object or the right to use it.
+    /// A server that does not serve the whole API also responds with 404, but names no object.
+    fn is_object_missing(&self) -> bool {
+        matches!(self, RequestError::Refused(404, message) if message.contains(JOB_OBJECT_NAME))
+    }
+
+    /// Whether a read shows that defib lacks the object or the right to use it.
     fn is_missing_or_forbidden(&self) -> bool {
-        matches!(self, RequestError::Refused(403 | 404, _))
+        self.is_object_missing() || matches!(self, RequestError::Refused(403, _))
+    }
+
+    /// A refusal is a miss only after the same write has been admitted. Until then, a policy may forbid the test.
+    fn into_write_outcome(self, request: &str, was_admitted: bool) -> JobOutcome {
+        match self {
+            RequestError::Refused(400 | 403 | 422, _) if !was_admitted => {
+                JobOutcome::NotTested(format!("a policy refuses {request} ({self})"))
+            }
+            error => error.into_outcome(request),
+        }
     }
 
     /// `request` is the subject of the clause. A failure of defib itself says nothing about the job.

@@ -146,17 +146,7 @@ fn build_client(
             config.snapshot_schedule.as_ref()?,
         )))),
         ProbeConfigPrerequisite::DefibDaemonRunning => Some(ProbeClient::SubsystemHealth(config.name.clone())),
-        ProbeConfigPrerequisite::NoCredentialNeeded => {
-            let talos_port = config.talos_credential.as_ref().map(|_| config.ports.talos);
-            let node = config.nodes.iter().find(|node| Some(&node.name) == target.node())?;
-            Some(ProbeClient::Certificates(NodeTlsEndpoints {
-                address: node.address,
-                apiserver_port: node.runs_apiserver().then_some(config.ports.apiserver),
-                etcd_port: config.runs_etcd(node).then_some(config.ports.etcd),
-                talos_port,
-                route: kubeconfig_route(cluster),
-            }))
-        }
+        ProbeConfigPrerequisite::NoCredentialNeeded => tls_endpoints_of(cluster, target).map(ProbeClient::Certificates),
         ProbeConfigPrerequisite::Hypervisor => {
             cluster.nodes.get(target.node()?)?.vm.clone().map(ProbeClient::Hypervisor)
         }
@@ -170,6 +160,18 @@ fn build_client(
             protocol_probes::received_node_logs::ReceivedLogs::for_cluster(config)?,
         ))),
     }
+}
+
+fn tls_endpoints_of(cluster: &ClusterClients, target: &ProbeTarget) -> Option<NodeTlsEndpoints> {
+    let config = &cluster.config;
+    let node = config.nodes.iter().find(|node| Some(&node.name) == target.node())?;
+    Some(NodeTlsEndpoints {
+        address: node.address,
+        apiserver_port: node.runs_apiserver().then_some(config.ports.apiserver),
+        etcd_port: config.runs_etcd(node).then_some(config.ports.etcd),
+        talos_port: config.talos_credential.as_ref().map(|_| config.ports.talos),
+        route: kubeconfig_route(cluster),
+    })
 }
 
 /// Returns the server's address for probe kinds that can use a port check without a credential.

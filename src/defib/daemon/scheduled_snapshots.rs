@@ -1,9 +1,9 @@
 //! Takes scheduled etcd backups, and copies them to the bucket, in background tasks.
 //!
 //! One snapshot runs at a time across all clusters, from a follower that has every entry. A snapshot is read-only but
-//! slows the member down, so none is taken during an outage or a repair, and one is postponed while the cluster is
-//! degraded. Uploads have their own task, so a slow bucket delays no snapshot. Failures are retried later, and reported
-//! as findings.
+//! slows the member down, so none is taken during an outage of the API or a repair, and other failures postpone it.
+//! Uploads have their own task, so a slow bucket delays no snapshot. Failures are retried later, and reported as
+//! findings.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,7 +17,9 @@ use defib_backups::record::BackupRecord;
 use defib_backups::run_blocking;
 use defib_clusters::etcd_snapshot::{self, SnapshotError};
 use defib_config::ClusterConfig;
+use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::Severity;
+use defib_engine::interface::status::Finding;
 use defib_engine::observation::{ClusterUid, SnapshotStatus};
 use defib_engine::time::UnixMs;
 use defib_formats::sanitize::format_error_chain;
@@ -203,11 +205,14 @@ async fn lock_if_safe<'a>(
 
 /// False until the cluster's first status.
 fn is_safe_to_snapshot(hub: &StatusHub, cluster: &str, is_overdue: bool) -> bool {
-    let forbids = |severity| severity == Severity::Outage || matches!(severity, Severity::Degraded(_)) && !is_overdue;
+    let forbids = |finding: &Finding| {
+        let component = diagnosis::find_rule(finding.key.rule_name).map(|rule| rule.component);
+        let spares_etcd = finding.severity != Severity::Outage
+            || matches!(component, Some(Component::ControllerManager | Component::Scheduler));
+        finding.severity.is_outage_or_degraded() && !(is_overdue && spares_etcd)
+    };
     let (_, status) = hub.latest_status(cluster);
-    status.is_some_and(|status| {
-        status.active_run.is_none() && !status.findings.iter().any(|finding| forbids(finding.severity))
-    })
+    status.is_some_and(|status| status.active_run.is_none() && !status.findings.iter().any(forbids))
 }
 
 fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
@@ -218,6 +223,7 @@ fn is_due(existing: &SnapshotStatus, now: UnixMs) -> bool {
 mod tests {
     use std::task::{Context, Waker};
 
+    use defib_engine::finding::{FindingKey, FindingSubject, Standing};
     use defib_engine::interface::status::{ClusterStatus, RunStatus};
     use defib_engine::observation::{BackupVerdict, SnapshotInfo};
     use defib_presentation::status_hub::StatusHubSettings;
@@ -245,6 +251,26 @@ mod tests {
         hub.publish_status("prod", &ClusterStatus { active_run: Some(run), ..ClusterStatus::default() });
         drop(running_snapshot);
         assert!(queued_snapshot.await.is_none());
+    }
+
+    #[test]
+    fn only_an_outage_of_the_api_prevents_an_overdue_snapshot() {
+        let (hub, _commands) = StatusHub::new(Clock::start(), StatusHubSettings::default());
+        for (rule_name, is_taken) in [("pods-not-scheduled", true), ("etcd-quorum-lost", false)] {
+            let rule = diagnosis::find_rule(rule_name).unwrap();
+            let finding = Finding {
+                key: FindingKey { rule_name, subject: FindingSubject::Cluster },
+                layer: rule.layer(),
+                severity: rule.severity,
+                started_at: UnixMs(0),
+                standing: Standing::Present(UnixMs(0)),
+                evidence_text: String::new(),
+                explained_by: Vec::new(),
+            };
+            hub.publish_status("prod", &ClusterStatus { findings: vec![finding], ..ClusterStatus::default() });
+            assert!(!is_safe_to_snapshot(&hub, "prod", false));
+            assert_eq!(is_safe_to_snapshot(&hub, "prod", true), is_taken);
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ fn state_of(view: &ClusterView<'_>, status: &ClusterStatus, job: Job) -> JobStat
         Some(JobOutcome::Done(duration)) => JobState::Done(*duration),
         Some(JobOutcome::NotSetUp) => JobState::NotSetUp,
         Some(JobOutcome::NotTested(reason)) => JobState::NotChecked(reason.clone()),
-        Some(JobOutcome::Missed(miss)) => JobState::Unknown(format!("{}, but this is not confirmed yet", miss.detail)),
+        Some(JobOutcome::Missed(miss)) => JobState::Missed(miss.detail.clone()),
         None => JobState::Unknown("no server is ready for a test".to_owned()),
     }
 }

@@ -11,13 +11,17 @@ use std::collections::BTreeSet;
 use super::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{Job, JobMiss, JobResult, NodeName, NodeProgram, ProbeKind};
+use crate::observation::{Job, JobMiss, JobOutcome, JobResult, NodeName, NodeProgram, ProbeKind};
+use crate::reason::{UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
+/// A refusal is immediate, so two misses alone can fit into one leader election.
+const REFUSAL_DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(20_000);
+
 pub(crate) static TOKENS_RULE: DiagnosisRule = DiagnosisRule {
     name: "tokens-rejected",
-    description: "the API server has twice in a row rejected a service account token that a pod could still have, or \
+    description: "for 20s, the API server has rejected a service account token that a pod could still have, or \
                   failed to issue one. Without that test: all API servers replaced their issuer or audience at once, \
                   and this one keeps logging rejected credentials",
     title: "service account tokens do not work on {node}",
@@ -27,10 +31,10 @@ pub(crate) static TOKENS_RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Degraded(NodeImpact::FailsSomeRequests),
     tags: &[RuleTag::FailsJob(Job::AcceptTokens), RuleTag::Label("rejects tokens")],
     probe_kinds: &[ProbeKind::TokenJob, ProbeKind::NodeConsistency, ProbeKind::Apiserver],
-    debounce_timing: DebounceTiming::IMMEDIATE,
+    debounce_timing: REFUSAL_DEBOUNCE_TIMING,
     thresholds: &[&TOKEN_LIFETIME],
     assessor: Assessor::Node(|view, node, was_open| match assess(view, Job::AcceptTokens, Some(node), was_open) {
-        RuleVerdict::ConditionAbsent => assess_replaced_token_flags(view, node),
+        RuleVerdict::ConditionAbsent if !was_done(view, Job::AcceptTokens) => assess_replaced_token_flags(view, node),
         verdict => verdict,
     }),
 };
@@ -64,8 +68,7 @@ pub(crate) static WRITES_RULE: DiagnosisRule = DiagnosisRule {
         ),
     ],
     probe_kinds: &[ProbeKind::WorkloadJobs, ProbeKind::Apiserver],
-    // A refusal is immediate, so two misses alone can fit into one leader election.
-    debounce_timing: DebounceTiming::open_after_ms(20_000),
+    debounce_timing: REFUSAL_DEBOUNCE_TIMING,
     thresholds: &[],
     assessor: Assessor::Node(|view, node, was_open| assess(view, Job::Write, Some(node), was_open)),
 };
@@ -138,12 +141,29 @@ fn assess(view: &ClusterView<'_>, job: Job, node: Option<&NodeName>, finding_was
     let is_on_node = |result: &&JobResult| result.node.as_ref().zip(node).is_none_or(|(tested, node)| tested == node);
     let misses = results.filter(is_on_node).filter_map(JobResult::miss);
     let Some(longest) = misses.clone().max_by_key(|miss| (miss.count, miss.age)) else {
+        if finding_was_open && !was_done(view, job) && has_other_step_failed(view, job) {
+            let reason = reason!("the test failed at an earlier step");
+            return RuleVerdict::Unknown(UnknownVerdictReason::MissingData(job.probe(), reason));
+        }
         return RuleVerdict::ConditionAbsent;
     };
     RuleVerdict::raised_if_any(BTreeSet::from_iter(misses.map(|miss| miss.detail.clone())))
         .with_time_since_onset(longest.age + view.now.duration_since(finished_at))
         .with_recorded_duration(Some(longest.age))
         .keep_pending_if(longest.count < JobMiss::FAILING_COUNT)
+}
+
+fn has_result(view: &ClusterView<'_>, job: Job, is_wanted: fn(&JobResult) -> bool) -> bool {
+    view.job_results(job).is_some_and(|(mut results, _)| results.any(is_wanted))
+}
+
+fn was_done(view: &ClusterView<'_>, job: Job) -> bool {
+    has_result(view, job, |result| matches!(result.outcome, JobOutcome::Done(_)))
+}
+
+fn has_other_step_failed(view: &ClusterView<'_>, job: Job) -> bool {
+    let mut others = Job::ALL.iter().filter(|other| **other != job && other.probe() == job.probe());
+    others.any(|other| has_result(view, *other, |result| result.miss().is_some()))
 }
 
 /// If only some nodes have changed, the finding is `token-flags-differ`.

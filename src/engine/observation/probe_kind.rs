@@ -404,7 +404,7 @@ probes! {
         subject_text: "service account tokens",
         name: "jobs.tokens", scope: ProbeScope::Cluster, access_route: ProbeAccessRoute::NodeAddress,
         config_prerequisite: ProbeConfigPrerequisite::KubernetesObjectAccess,
-        interval: ms(30_000), timeout: ms(30_000), empty_probe_data: || ProbeData::Jobs(Vec::new()),
+        interval: ms(30_000), timeout: ms(45_000), empty_probe_data: || ProbeData::Jobs(Vec::new()),
     }
     /// The daemon scales a test ReplicaSet, and waits for its pod and the scheduler. Otherwise, lists pending pods.
     WorkloadJobs {

@@ -19,7 +19,7 @@ pub struct JobJson {
     pub name: String,
     /// The result of its test.
     pub state: JobStateJson,
-    /// The name of the finding if the job fails, the reason if its state is not known, and otherwise empty.
+    /// The name of the finding if the job fails, empty if it was done, and otherwise the reason.
     pub text: String,
     /// How long the job took on the slowest node, or null unless it was done.
     pub took_ms: Option<u64>,
@@ -33,6 +33,8 @@ pub enum JobStateJson {
     Done,
     /// A finding says that it fails, on one node at least.
     Failing,
+    /// Its last test failed, but no finding is open yet.
+    Missed,
     /// The test has no current result.
     Unknown,
     /// The cluster lacks the objects that the test needs.
@@ -46,6 +48,7 @@ pub(super) fn jobs_to_json(status: &ClusterStatus) -> Vec<JobJson> {
         let (state, text, took) = match state {
             JobState::Done(duration) => (JobStateJson::Done, "", Some(duration)),
             JobState::Failing(key) => (JobStateJson::Failing, key.rule_name, None),
+            JobState::Missed(detail) => (JobStateJson::Missed, detail.as_str(), None),
             JobState::Unknown(reason) => (JobStateJson::Unknown, reason.as_str(), None),
             JobState::NotSetUp => (JobStateJson::NotSetUp, "the job checks are not set up", None),
             JobState::NotChecked(reason) => (JobStateJson::NotChecked, reason.as_str(), None),
@@ -61,7 +64,7 @@ impl JobJson {
         match self.state {
             JobStateJson::Done => HealthLevel::Healthy,
             JobStateJson::Failing => HealthLevel::implied_by_rule(&self.text).unwrap_or(HealthLevel::Degraded),
-            JobStateJson::Unknown | JobStateJson::NotSetUp | JobStateJson::NotChecked => HealthLevel::Unknown,
+            _ => HealthLevel::Unknown,
         }
     }
 
@@ -84,16 +87,18 @@ impl ClusterStateJson {
                 let command = format!("defib credentials job-checks --cluster {}", self.cluster);
                 format!("Not checked: {}. To add these checks, run `{command}`.", join_with_and(&names))
             }
+            JobStateJson::Missed => format!("Not confirmed yet: {reason}."),
             _ => format!("Not checked: {}, because {reason}.", join_with_and(&names)),
         };
         groups.into_iter().map(note).collect()
     }
 
-    /// Replaces the results of the jobs that only this daemon can test, unless they are misses.
+    /// Replaces the results of the jobs that only this daemon can test. A miss counts unless the daemon's test passed.
     pub fn adopt_job_results(&self, results: &mut Vec<JobResult>) {
         let adopt = |own: JobResult| {
             let known = self.jobs.iter().find(|known| known.name == own.job.name());
-            let Some(known) = known.filter(|_| own.job.is_tested_only_by_daemon() && own.miss().is_none()) else {
+            let is_better = |known: &&JobJson| own.miss().is_none() || known.state == JobStateJson::Done;
+            let Some(known) = known.filter(|_| own.job.is_tested_only_by_daemon()).filter(is_better) else {
                 return vec![own];
             };
             let misses = Vec::from_iter(self.open_findings.iter().filter_map(|open| self.as_miss(open, own.job)));
@@ -101,6 +106,9 @@ impl ClusterStateJson {
                 _ if !misses.is_empty() => return misses,
                 Some(millis) => JobOutcome::Done(Duration::from_millis(millis)),
                 None if known.state == JobStateJson::NotSetUp => JobOutcome::NotSetUp,
+                None if known.state == JobStateJson::Missed => {
+                    JobOutcome::Missed(JobMiss { count: 1, detail: known.text.clone(), ..JobMiss::default() })
+                }
                 None if known.state == JobStateJson::Failing => {
                     JobOutcome::NotTested(format!("the daemon reports {}", known.text))
                 }
@@ -119,5 +127,27 @@ impl ClusterStateJson {
         let node = Some(&finding.key.scope).filter(|scope| *scope != CLUSTER_SCOPE);
         (is_from_test && !finding.is_flapping_and_currently_clear)
             .then(|| JobResult::new(job, node, JobOutcome::Missed(miss)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{ClusterStateContext, build_cluster_state};
+
+    #[test]
+    fn check_adopts_an_unconfirmed_miss_and_trusts_a_passed_test_over_a_pending_pod() {
+        let miss = |count| JobOutcome::Missed(JobMiss { count, detail: "late".to_owned(), ..JobMiss::default() });
+        let took = Duration::from_millis(20);
+        for (daemon_state, own, expected) in [
+            (JobState::Missed("late".to_owned()), JobOutcome::NotTested(String::new()), miss(1)),
+            (JobState::Done(took), miss(2), JobOutcome::Done(took)),
+            (JobState::NotSetUp, miss(2), miss(2)),
+        ] {
+            let status = ClusterStatus { jobs: vec![(Job::Schedule, daemon_state)], ..ClusterStatus::default() };
+            let mut results = vec![JobResult::new(Job::Schedule, None, own)];
+            build_cluster_state(ClusterStateContext::default(), Some(&status)).adopt_job_results(&mut results);
+            assert_eq!(results, [JobResult::new(Job::Schedule, None, expected)]);
+        }
     }
 }

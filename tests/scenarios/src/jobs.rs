@@ -67,6 +67,14 @@ impl SimJobs {
         }
         let jobs = Job::ALL.iter().filter(|job| job.probe() == kind);
         results.extend(jobs.map(|job| JobResult::new(*job, None, outcome(*job))));
+        if results.iter().any(|result| result.job == Job::Reconcile && result.miss().is_some()) {
+            results.retain(|result| result.job != Job::Schedule);
+            results.push(JobResult::new(
+                Job::Schedule,
+                None,
+                JobOutcome::NotTested("there was no test pod".to_owned()),
+            ));
+        }
         ProbeData::Jobs(results)
     }
 }

@@ -40,6 +40,7 @@ struct Metadata {
 struct Spec {
     scheduler_name: String,
     scheduling_gates: Vec<serde::de::IgnoredAny>,
+    resource_claims: Vec<serde::de::IgnoredAny>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -76,8 +77,9 @@ impl Pod {
     }
 
     fn ignored_for(&self, now: SystemTime) -> Option<Duration> {
-        let is_waiting =
-            !self.is_being_deleted() && self.is_for_default_scheduler() && self.scheduler_report().is_none();
+        // The scheduler reports nothing on a pod whose claims do not exist yet.
+        let is_queued = self.is_for_default_scheduler() && self.spec.resource_claims.is_empty();
+        let is_waiting = is_queued && !self.is_being_deleted() && self.scheduler_report().is_none();
         Some(time_between(self.metadata.creation_timestamp.0?, now)).filter(|age| is_waiting && *age >= MAX_WAIT)
     }
 }

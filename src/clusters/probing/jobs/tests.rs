@@ -23,6 +23,10 @@ struct Api {
     is_controller_stuck: bool,
     is_scheduler_stuck: bool,
     rejects_pods: bool,
+    is_webhook_down: bool,
+    lacks_apps_api: bool,
+    refuses_to_issue: bool,
+    signs_with_wrong_key: bool,
     has_stale_group: bool,
     /// The claims of the tokens that it issues and accepts.
     issuer: &'static str,
@@ -51,7 +55,9 @@ impl Api {
 
     fn respond(&mut self, request: &hyper::http::request::Parts, body: &[u8]) -> (u16, Value) {
         let header = |name: &str| request.headers.get(name).map(|value| value.to_str().unwrap());
-        let failure = json!({ "type": "ReplicaFailure", "message": "denied by no-latest-tag" });
+        let message =
+            if self.is_webhook_down { "Internal error occurred: no route" } else { "denied by no-latest-tag" };
+        let failure = json!({ "type": "ReplicaFailure", "message": message });
         let version = json!({ "version": "v1", "freshness": if self.has_stale_group { "Stale" } else { "Current" } });
         match request.uri.path().rsplit('/').next().unwrap() {
             "readyz" => (200, json!("ok")),
@@ -61,7 +67,10 @@ impl Api {
             "api" => (401, json!({})),
             "pods" => (200, self.pods()),
             _ if self.lacks_objects => (403, json!({ "message": "forbidden" })),
+            "token" if self.refuses_to_issue => (403, json!({ "message": "denied" })),
+            "token" if self.signs_with_wrong_key => (201, json!({ "status": { "token": self.token() + "x" } })),
             "token" => (201, json!({ "status": { "token": self.token() } })),
+            _ if self.lacks_apps_api => (404, json!({ "message": "no such resource" })),
             "scale" => {
                 self.replicas = serde_json::from_slice::<Value>(body).unwrap()["spec"]["replicas"].as_u64().unwrap();
                 (200, json!({}))
@@ -210,4 +219,25 @@ async fn stale_group_names_its_service_until_the_document_changes() {
     assert_eq!(cluster.count_requests(|_, status| status == 304), 1);
     let results = cluster.probe(ProbeKind::ClientJobs, |api| api.has_stale_group = false).await;
     assert_eq!(results, ["clients done", "apis done"]);
+}
+
+#[tokio::test]
+async fn server_errors_are_misses_from_the_start() {
+    let cluster = TestCluster::start(Api { rejects_pods: true, is_webhook_down: true, ..Api::default() }, true).await;
+    let miss = "writes missed 1: the test pod is rejected (Internal error occurred: no route)".to_owned();
+    assert!(cluster.probe(ProbeKind::WorkloadJobs, |_| ()).await.contains(&miss));
+    let results = cluster.probe(ProbeKind::WorkloadJobs, |api| api.lacks_apps_api = true).await;
+    assert_eq!(results[0], "writes missed 1: reading the test ReplicaSet failed (status 404 \"no such resource\")");
+}
+
+#[tokio::test]
+async fn bad_or_refused_new_tokens_are_misses_until_that_ends() {
+    let cluster = TestCluster::start(Api { refuses_to_issue: true, ..Api::default() }, true).await;
+    let probe = async |change: fn(&mut Api)| cluster.probe(ProbeKind::TokenJob, change).await.concat();
+    assert!(probe(|_| ()).await.starts_with("tokens not tested: a policy refuses"));
+    probe(|api| (api.refuses_to_issue, api.signs_with_wrong_key) = (false, true)).await;
+    assert_eq!(probe(|_| ()).await, "tokens missed 2: the newest token, which cp1 issued, is rejected with status 401");
+    assert!(probe(|api| api.refuses_to_issue = true).await.starts_with("tokens missed 3: the request for a new token"));
+    assert_eq!(probe(|api| (api.refuses_to_issue, api.signs_with_wrong_key) = (false, false)).await, "tokens done");
+    assert_eq!(probe(|_| ()).await, "tokens done");
 }

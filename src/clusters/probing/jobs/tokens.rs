@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use defib_engine::observation::{Job, JobOutcome, JobResult, ProbeFailure};
+use defib_engine::observation::{Job, JobOutcome, JobResult, NodeName, ProbeFailure, TimeoutStage};
 use defib_engine::time::HumanDuration;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::StallExcludingInstant;
@@ -32,12 +32,13 @@ const RENEWAL_PERCENT: u32 = 80;
 #[derive(Debug)]
 pub(super) struct TokenTest {
     lifetime: Duration,
-    /// The oldest first.
+    /// The oldest first. None is from during a failure, so that reverting a change ends that failure.
     held: VecDeque<Token>,
     /// Set after a miss: a token from after it shows what has changed, and whether the account still exists.
     needs_new_token: bool,
-    /// Selects the API server that issues the next token.
+    /// Selects the API server that issues the next token. After a miss, it is the same one.
     turn: usize,
+    has_had_token: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -45,6 +46,7 @@ struct Token {
     /// Marked as sensitive, so that it is never printed.
     header: HeaderValue,
     issued_at: (Instant, SystemTime),
+    issued_by: NodeName,
     /// The server may grant less than defib requests.
     lifetime: Duration,
     account_uid: Value,
@@ -55,65 +57,80 @@ struct Token {
 
 impl TokenTest {
     pub(super) fn new(lifetime: Duration) -> TokenTest {
-        TokenTest { lifetime, held: VecDeque::new(), needs_new_token: false, turn: 0 }
+        TokenTest { lifetime, held: VecDeque::new(), needs_new_token: false, turn: 0, has_had_token: false }
     }
 
     /// Returns `None` if defib cannot get a token for its test account.
     pub(super) async fn run(&mut self, ready: &[Server]) -> Option<Vec<JobResult>> {
         self.held.retain(|token| token.age() < token.lifetime * RENEWAL_PERCENT / 100);
         let is_due = self.held.back().is_none_or(|last| last.age() >= last.lifetime / TOKENS_PER_LIFETIME);
-        let mut newest = self.held.back().cloned();
+        let mut issued = None;
         let mut not_issued = None;
         if is_due || self.needs_new_token {
-            let (node, client) = ready.get(self.turn % ready.len())?;
-            match request_token(client, self.lifetime).await {
+            let server = ready.get(self.turn % ready.len())?;
+            match self.request_token(server).await {
                 Ok(token) => {
-                    self.turn += 1;
+                    self.has_had_token = true;
                     self.held.retain(|held| held.account_uid == token.account_uid);
-                    self.held.extend((is_due || self.held.is_empty()).then(|| token.clone()));
-                    newest = Some(token);
+                    issued = Some(token);
                 }
-                Err(error) if error.is_missing_or_forbidden() => {
-                    self.held.clear();
+                Err(JobOutcome::NotSetUp) => {
+                    *self = TokenTest::new(self.lifetime);
                     return None;
                 }
-                Err(error) => not_issued = Some((node.clone(), error.into_outcome("the request for a new token"))),
+                Err(outcome) => not_issued = Some((server.0.clone(), outcome)),
             }
         }
-        let mut outcomes = match self.held.front().zip(newest) {
-            Some((oldest, newest)) => on_each(ready, |_, client| present(client, oldest.clone(), newest.clone())).await,
+        let mut outcomes = match issued.as_ref().or(self.held.back()) {
+            Some(newest) => {
+                let oldest = self.held.front().unwrap_or(newest);
+                on_each(ready, |_, client| present(client, oldest.clone(), newest.clone())).await
+            }
             None => Default::default(),
         };
         outcomes.extend(not_issued);
         self.needs_new_token = outcomes.values().any(|outcome| matches!(outcome, JobOutcome::Missed(_)));
-        Some(
-            outcomes
-                .into_iter()
-                .map(|(node, outcome)| JobResult::new(Job::AcceptTokens, Some(&node), outcome))
-                .collect(),
-        )
+        if let Some(token) = issued.filter(|_| !self.needs_new_token && (is_due || self.held.is_empty())) {
+            self.held.push_back(token);
+            self.turn += 1;
+        }
+        let to_result = |(node, outcome)| JobResult::new(Job::AcceptTokens, Some(&node), outcome);
+        Some(outcomes.into_iter().map(to_result).collect())
     }
-}
 
-async fn request_token(client: &ApiServerClient, lifetime: Duration) -> Result<Token, RequestError> {
-    #[derive(Deserialize)]
-    struct TokenRequest {
-        status: Status,
+    async fn request_token(&self, (node, client): &Server) -> Result<Token, JobOutcome> {
+        #[derive(Deserialize)]
+        struct TokenRequest {
+            status: Status,
+        }
+        #[derive(Deserialize)]
+        struct Status {
+            token: String,
+        }
+        let mut reader = ObjectReader::new(client, StallExcludingInstant::now() + REQUEST_TIMEOUT);
+        // Unless the operator has added the test's objects, defib sends nothing but reads.
+        let read = async { parse_object::<IgnoredAny>(&reader.send(ApiRequest::get(&replica_set_path())).await?) };
+        match read.await {
+            Err(error) if error.is_missing_or_forbidden() => return Err(JobOutcome::NotSetUp),
+            Err(error) if !self.has_had_token => {
+                return Err(JobOutcome::NotTested(format!("reading the test ReplicaSet failed ({error})")));
+            }
+            _ => {}
+        }
+        let path = format!("/api/v1/namespaces/{JOB_OBJECT_NAME}/serviceaccounts/{JOB_OBJECT_NAME}/token");
+        let body = json!({ "spec": { "expirationSeconds": self.lifetime.as_secs() } }).to_string().into_bytes();
+        reader.deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
+        let issue = async {
+            let response = reader.send(ApiRequest { method: Method::POST, body, ..ApiRequest::get(&path) }).await?;
+            let token = Token::parse(&parse_object::<TokenRequest>(&response)?.status.token, node);
+            let malformed = ProbeFailure::MalformedResponse("expected a JSON Web Token".to_owned());
+            token.ok_or(RequestError::NoResponse(malformed.into()))
+        };
+        issue.await.map_err(|error| match error {
+            error if error.is_object_missing() => JobOutcome::NotSetUp,
+            error => error.into_write_outcome("the request for a new token", self.has_had_token),
+        })
     }
-    #[derive(Deserialize)]
-    struct Status {
-        token: String,
-    }
-    let path = format!("/api/v1/namespaces/{JOB_OBJECT_NAME}/serviceaccounts/{JOB_OBJECT_NAME}/token");
-    let body = json!({ "spec": { "expirationSeconds": lifetime.as_secs() } }).to_string().into_bytes();
-    let issued_at = (Instant::now(), SystemTime::now());
-    let mut reader = ObjectReader::new(client, StallExcludingInstant::now() + REQUEST_TIMEOUT);
-    // Unless the operator has added the test's objects, defib sends nothing but reads.
-    parse_object::<IgnoredAny>(&reader.send(ApiRequest::get(&replica_set_path())).await?)?;
-    let response = reader.send(ApiRequest { method: Method::POST, body, ..ApiRequest::get(&path) }).await?;
-    let token = parse_object::<TokenRequest>(&response)?.status.token;
-    let malformed = || ProbeError::from(ProbeFailure::MalformedResponse("expected a JSON Web Token".to_owned()));
-    Ok(Token::parse(&token, issued_at).ok_or_else(malformed)?)
 }
 
 async fn present(client: Arc<ApiServerClient>, oldest: Token, newest: Token) -> JobOutcome {
@@ -125,10 +142,13 @@ async fn present(client: Arc<ApiServerClient>, oldest: Token, newest: Token) -> 
     for token in distinct {
         let headers = vec![(AUTHORIZATION, token.header.clone())];
         match reader.send(ApiRequest { headers, ..ApiRequest::get("/api") }).await {
-            // The account has no rights of its own, and only a known user can be forbidden something.
-            Ok(response) if matches!(response.status, 200 | 403) => {}
+            // Only a known user can be forbidden something, or be throttled.
+            Ok(response) if matches!(response.status, 200 | 403 | 429) => {}
             Ok(response) if response.status == 401 => return missed(token.describe_rejection(&newest)),
             Ok(response) => return RequestError::from_response(&response).into_outcome("a request with a token"),
+            Err(error @ ProbeError::ServerFailed(ProbeFailure::Timeout(TimeoutStage::Response))) => {
+                return RequestError::from(error).into_outcome("a request with a token");
+            }
             // That is the failure of another job.
             Err(error) => return JobOutcome::NotTested(format!("a request with a token failed ({error})")),
         }
@@ -137,7 +157,7 @@ async fn present(client: Arc<ApiServerClient>, oldest: Token, newest: Token) -> 
 }
 
 impl Token {
-    fn parse(token: &str, issued_at: (Instant, SystemTime)) -> Option<Token> {
+    fn parse(token: &str, issued_by: &NodeName) -> Option<Token> {
         let decode = |part: &str| serde_json::from_slice::<Value>(&URL_SAFE_NO_PAD.decode(part).ok()?).ok();
         let mut parts = token.split('.').map(decode);
         let header = parts.next()??;
@@ -147,7 +167,8 @@ impl Token {
         let seconds = u32::try_from(claims["exp"].as_u64()?.checked_sub(claims["iat"].as_u64()?)?).ok()?;
         Some(Token {
             header: authorization,
-            issued_at,
+            issued_at: (Instant::now(), SystemTime::now()),
+            issued_by: issued_by.clone(),
             lifetime: Duration::from_secs(seconds.into()),
             account_uid: claims["kubernetes.io"]["serviceaccount"]["uid"].clone(),
             issuer: claims["iss"].clone(),
@@ -167,7 +188,7 @@ impl Token {
             format!(". Since then, {flag} has changed from {}", sanitize_server_text(&before.to_string()))
         };
         let change = if self.header == newest.header {
-            return "a newly issued token is rejected with status 401".to_owned();
+            return format!("the newest token, which {} issued, is rejected with status 401", self.issued_by);
         } else if self.issuer != newest.issuer {
             changed("--service-account-issuer", &self.issuer)
         } else if self.audiences != newest.audiences {

@@ -26,6 +26,8 @@ use crate::probing::control_plane_objects::api_types::ObjectList;
 const PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 30 });
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How an API server begins its message for status 500, as when a webhook is down. No policy causes that.
+const SERVER_ERROR_PHRASE: &str = "Internal error occurred";
 const SCALING: &str = "scaling the test ReplicaSet";
 
 #[derive(Debug, Default)]
@@ -78,7 +80,7 @@ impl WorkloadTest {
                     writable.extend(ready.iter().find(|(name, _)| *name == node));
                     JobOutcome::Done(duration)
                 }
-                Ok(Err(error)) => self.judge_write(error),
+                Ok(Err(error)) => error.into_write_outcome(SCALING, self.has_scaled),
                 Err(error) => error.into_outcome("reading the test ReplicaSet"),
             };
             results.push(JobResult::new(Job::Write, Some(&node), outcome));
@@ -94,15 +96,6 @@ impl WorkloadTest {
             JobResult::new(Job::Schedule, None, scheduling),
         ]);
         Some(results)
-    }
-
-    fn judge_write(&self, error: RequestError) -> JobOutcome {
-        match error {
-            RequestError::Refused(400 | 403 | 422, _) if !self.has_scaled => {
-                JobOutcome::NotTested(format!("a policy refuses {SCALING} ({error})"))
-            }
-            error => error.into_outcome(SCALING),
-        }
     }
 
     /// Returns the outcomes of reconciling and scheduling. A failed request goes to `writes` instead.
@@ -121,7 +114,7 @@ impl WorkloadTest {
             // The same server is tested again.
             Err(error) => {
                 writes.retain(|write| write.node.as_ref() != Some(node));
-                writes.push(JobResult::new(Job::Write, Some(node), self.judge_write(error)));
+                writes.push(JobResult::new(Job::Write, Some(node), error.into_write_outcome(SCALING, self.has_scaled)));
                 return None;
             }
             Ok(Progress::Handled { created_in, scheduling }) => {
@@ -133,7 +126,8 @@ impl WorkloadTest {
                 untested("there was no test pod"),
             ],
             Ok(Progress::Refused(reason)) => {
-                writes.extend(self.has_had_pod.then(|| JobResult::new(Job::Write, None, missed(reason.clone()))));
+                let is_fault = self.has_had_pod || reason.contains(SERVER_ERROR_PHRASE);
+                writes.extend(is_fault.then(|| JobResult::new(Job::Write, None, missed(reason.clone()))));
                 [untested(&reason), untested(&reason)]
             }
             Ok(Progress::ScaledByAnotherClient) => {

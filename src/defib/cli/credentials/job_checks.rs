@@ -1,6 +1,7 @@
 //! `defib credentials job-checks`: adds or removes the objects with which the daemon tests the control plane's jobs.
 
 use defib_clusters::client::kubectl::KubectlClient;
+use defib_clusters::credential_setup::DEFIB_KUBERNETES_USER;
 use defib_clusters::credential_setup::job_objects::{job_objects, remove_job_objects};
 use defib_clusters::credential_setup::rbac::{self, Change, ManagedObject};
 use defib_config::{ClusterConfig, Config};
@@ -75,7 +76,10 @@ async fn apply(
         print_line("Done. The daemon no longer tests these jobs.");
     } else {
         rbac::apply_changes(client, &changes).await.map_err(report)?;
-        print_line("Done. A running daemon begins the tests within seven minutes, and a new one at once.");
+        print_line(&format!(
+            "Done. A daemon whose credential is for the user {DEFIB_KUBERNETES_USER} begins the tests within seven \
+             minutes."
+        ));
     }
     Ok(())
 }

@@ -47,6 +47,7 @@ struct SetupPlan<'a> {
     cluster: DiscoveredCluster,
     server_ca_pem: String,
     rbac_changes: Vec<(ManagedObject, Change)>,
+    job_changes: Vec<(ManagedObject, Change)>,
 }
 
 pub(super) fn run(args: &InitArgs, kubeconfig: &KubeconfigArgs) -> Result<CliExit, CliExit> {
@@ -83,16 +84,17 @@ async fn plan_and_apply(
         let changes = rbac::plan_changes(&client, objects).await;
         changes.map_err(|error| report_credential_setup_error(&error, command_prefix))
     };
-    let mut rbac_changes = plan_changes(rbac::rbac_objects()).await?;
+    let rbac_changes = plan_changes(rbac::rbac_objects()).await?;
+    let mut job_changes = Vec::new();
     if args.is_guided() {
         *choices = args.choices.ask(args.may_prompt(), cluster.platform.kubelet_unit().is_some())?;
         if args.choices.ask_for_job_checks(args.may_prompt())? {
-            rbac_changes.extend(plan_changes(job_objects()).await?);
+            job_changes = plan_changes(job_objects()).await?;
         }
         files.alert_file = choices.alert_file(&args.output);
         files.check_writable().map_err(|reason| report_usage_error(&reason))?;
     }
-    let plan = SetupPlan { args, files, choices, client, cluster, server_ca_pem, rbac_changes };
+    let plan = SetupPlan { args, files, choices, client, cluster, server_ca_pem, rbac_changes, job_changes };
     plan.print();
     if args.dry_run {
         plan.print_text("Dry run; nothing was changed.");
@@ -189,6 +191,7 @@ impl SetupPlan<'_> {
             format!("      signer {SIGNER_NAME}, valid for {}", self.args.certificate.describe_validity()),
         ];
         lines.extend(describe_changes(&self.rbac_changes));
+        lines.extend(describe_changes(&self.job_changes));
         self.print_unwrapped(&lines.join("\n"));
         self.print_text("On this host, defib will:");
         self.print_unwrapped(&self.files.describe_writes().join("\n"));
@@ -221,6 +224,11 @@ impl SetupPlan<'_> {
             Some(file) => write_schema(file),
             None => print_line(config.trim_end()),
         }
+        // A policy may refuse these objects, and the daemon works without them.
+        if let Err(error) = rbac::apply_changes(&self.client, &self.job_changes).await {
+            let command = format!("{} credentials job-checks {}", self.new_command_prefix(), self.kubeconfig_flags());
+            print_error(&format!("note: The job checks are not set up: {error}. To try again, run `{command}`."));
+        }
         let count = format!("{} of {}", report.accepted_count, addresses.len());
         self.print_text(&format!("Done. The new certificate was accepted by {count} API servers."));
         self.print_text(&self.args.certificate.describe_expiry(issued));
@@ -228,13 +236,18 @@ impl SetupPlan<'_> {
         Ok(())
     }
 
-    fn print_next_steps(&self) {
-        let command_prefix = match &self.files.config_file {
+    /// Returns the start of a command that uses the new configuration.
+    fn new_command_prefix(&self) -> String {
+        match &self.files.config_file {
             Some(file) if file != Path::new(DEFAULT_CONFIG_FILE) => {
                 format!("{} --config {}", program_name(), shell_quote(file))
             }
             _ => program_name().to_owned(),
-        };
+        }
+    }
+
+    fn print_next_steps(&self) {
+        let command_prefix = self.new_command_prefix();
         if !self.args.is_guided() {
             self.print_text("To check the cluster once, and then monitor it, run:");
             self.print_unwrapped(&format!("  {command_prefix} check\n  {command_prefix} run"));
