@@ -27,17 +27,19 @@ fn state_of(view: &ClusterView<'_>, status: &ClusterStatus, job: Job) -> JobStat
     }
     let tested_at = view.wall_clock_now.earlier_by(view.now.duration_since(finished_at));
     let is_outdated = status.outage_observed_since().is_some_and(|since| tested_at < since);
-    let rank = |outcome: &&JobOutcome| match outcome {
+    let rank = |(outcome, _): &(&JobOutcome, _)| match outcome {
         JobOutcome::Done(duration) => (0, *duration),
         JobOutcome::NotSetUp | JobOutcome::NotTested(_) => (1, Default::default()),
         JobOutcome::Missed(miss) => (2, miss.age),
     };
-    match results.map(|result| &result.outcome).max_by_key(rank) {
-        Some(JobOutcome::Done(_)) if is_outdated => JobState::Unknown("the last test preceded the outage".to_owned()),
-        Some(JobOutcome::Done(duration)) => JobState::Done(*duration),
-        Some(JobOutcome::NotSetUp) => JobState::NotSetUp,
-        Some(JobOutcome::NotTested(reason)) => JobState::NotChecked(reason.clone()),
-        Some(JobOutcome::Missed(miss)) => JobState::Missed(miss.detail.clone()),
-        None => JobState::Unknown("no server is ready for a test".to_owned()),
+    let Some((outcome, node)) = results.map(|result| (&result.outcome, &result.node)).max_by_key(rank) else {
+        return JobState::Unknown("no server is ready for a test".to_owned());
+    };
+    match outcome {
+        JobOutcome::Done(_) if is_outdated => JobState::Unknown("the last test preceded the outage".to_owned()),
+        JobOutcome::Done(duration) => JobState::Done(*duration),
+        JobOutcome::NotSetUp => JobState::NotSetUp,
+        JobOutcome::NotTested(reason) => JobState::NotChecked(reason.clone()),
+        JobOutcome::Missed(miss) => JobState::Missed(miss.detail.clone(), node.clone()),
     }
 }

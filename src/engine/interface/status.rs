@@ -116,8 +116,8 @@ pub enum JobState {
     Done(Duration),
     /// This finding says that it does not, on one node at least.
     Failing(FindingKey),
-    /// The last test failed in this way, but no finding is open yet.
-    Missed(String),
+    /// The last test failed in this way, on one node or on all, but no finding is open yet.
+    Missed(String, Option<NodeName>),
     /// The test has no current result, and why.
     Unknown(String),
     /// The operator has not added the objects that the test needs.

@@ -23,6 +23,8 @@ pub struct JobJson {
     pub text: String,
     /// How long the job took on the slowest node, or null unless it was done.
     pub took_ms: Option<u64>,
+    /// The node on which the test was missed, or null.
+    pub node: Option<String>,
 }
 
 /// Whether the control plane does a job.
@@ -45,16 +47,17 @@ pub enum JobStateJson {
 
 pub(super) fn jobs_to_json(status: &ClusterStatus) -> Vec<JobJson> {
     let to_json = |(job, state): &(Job, JobState)| {
+        let node = if let JobState::Missed(_, node) = state { node.clone() } else { None };
         let (state, text, took) = match state {
             JobState::Done(duration) => (JobStateJson::Done, "", Some(duration)),
             JobState::Failing(key) => (JobStateJson::Failing, key.rule_name, None),
-            JobState::Missed(detail) => (JobStateJson::Missed, detail.as_str(), None),
+            JobState::Missed(detail, _) => (JobStateJson::Missed, detail.as_str(), None),
             JobState::Unknown(reason) => (JobStateJson::Unknown, reason.as_str(), None),
             JobState::NotSetUp => (JobStateJson::NotSetUp, "the job checks are not set up", None),
             JobState::NotChecked(reason) => (JobStateJson::NotChecked, reason.as_str(), None),
         };
         let took_ms = took.and_then(|duration| u64::try_from(duration.as_millis()).ok());
-        JobJson { name: job.name().to_owned(), state, text: text.to_owned(), took_ms }
+        JobJson { name: job.name().to_owned(), state, text: text.to_owned(), took_ms, node }
     };
     status.jobs.iter().map(to_json).collect()
 }
@@ -114,7 +117,7 @@ impl ClusterStateJson {
                 }
                 None => JobOutcome::NotTested(known.text.clone()),
             };
-            vec![JobResult { outcome, ..own }]
+            vec![JobResult { outcome, node: known.node.clone(), ..own }]
         };
         *results = std::mem::take(results).into_iter().flat_map(adopt).collect();
     }
@@ -139,15 +142,16 @@ mod tests {
     fn check_adopts_an_unconfirmed_miss_and_trusts_a_passed_test_over_a_pending_pod() {
         let miss = |count| JobOutcome::Missed(JobMiss { count, detail: "late".to_owned(), ..JobMiss::default() });
         let took = Duration::from_millis(20);
-        for (daemon_state, own, expected) in [
-            (JobState::Missed("late".to_owned()), JobOutcome::NotTested(String::new()), miss(1)),
-            (JobState::Done(took), miss(2), JobOutcome::Done(took)),
-            (JobState::NotSetUp, miss(2), miss(2)),
+        let cp2 = Some("cp2".to_owned());
+        for (daemon_state, own, expected, node) in [
+            (JobState::Missed("late".to_owned(), cp2.clone()), JobOutcome::NotTested(String::new()), miss(1), cp2),
+            (JobState::Done(took), miss(2), JobOutcome::Done(took), None),
+            (JobState::NotSetUp, miss(2), miss(2), None),
         ] {
             let status = ClusterStatus { jobs: vec![(Job::Schedule, daemon_state)], ..ClusterStatus::default() };
             let mut results = vec![JobResult::new(Job::Schedule, None, own)];
             build_cluster_state(ClusterStateContext::default(), Some(&status)).adopt_job_results(&mut results);
-            assert_eq!(results, [JobResult::new(Job::Schedule, None, expected)]);
+            assert_eq!(results, [JobResult::new(Job::Schedule, node.as_ref(), expected)]);
         }
     }
 }
