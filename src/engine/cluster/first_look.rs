@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::follow_up_probes::is_superseded_timeout;
+use super::follow_up_probes::has_answered_since;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext};
 use crate::diagnosis::DiagnosisRule;
 use crate::finding::Severity;
-use crate::observation::{NodeServices, Observation, ProbeAccessRoute, ProbeKind, UnknownStateCause};
+use crate::observation::{
+    NodeServices, Observation, ProbeAccessRoute, ProbeFailure, ProbeKind, ProbeOutcome, UnknownStateCause,
+};
 use crate::reason::UnknownVerdictReason;
 use crate::state::store::FIRST_LOOK;
 use crate::state::view::ClusterView;
@@ -57,7 +59,8 @@ fn may_be_repeated(kind: ProbeKind) -> bool {
 fn was_crowded_out(view: &ClusterView<'_>, latest: &Observation) -> bool {
     matches!(latest.kind.spec().access_route, ProbeAccessRoute::Ssh | ProbeAccessRoute::TalosApi)
         && may_be_repeated(latest.kind)
-        && is_superseded_timeout(view.observations, latest, latest.sent_at)
+        && matches!(latest.outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(_)))
+        && has_answered_since(view.observations, latest, latest.sent_at)
         && latest.target.node().is_some_and(|node| view.node_probe_data::<NodeServices>(node).is_ok())
 }
 

@@ -114,15 +114,14 @@ fn next_job_test_at(store: &ObservationStore, latest: &Observation, now: ClockRe
     Some((changed_at + DELAY_AFTER_CHANGE).max(latest.sent_at + MIN_INTERVAL_AFTER_CHANGE))
 }
 
-/// Whether a request timed out although its target has answered another that was sent no earlier than `since`. A node
-/// works through its requests one at a time, and a short outage leaves the infrequent probes without a result for long.
-pub(super) fn is_superseded_timeout(store: &ObservationStore, latest: &Observation, since: MonotonicTime) -> bool {
-    let has_answered_since = |kind: &ProbeKind| {
+/// Whether the target of a failed request has answered another that was sent no earlier than `since`. A node works
+/// through its requests one at a time, and a short outage leaves the infrequent probes without a result for long.
+pub(super) fn has_answered_since(store: &ObservationStore, failed: &Observation, since: MonotonicTime) -> bool {
+    let has_succeeded = |kind: &ProbeKind| {
         store
-            .latest_observation(&latest.target, *kind)
+            .latest_observation(&failed.target, *kind)
             .is_some_and(|other| other.sent_at >= since && matches!(other.outcome, ProbeOutcome::Succeeded(_)))
     };
     let probes_node = |kind: &&ProbeKind| !kind.spec().access_route.is_out_of_band() && **kind != ProbeKind::ClusterApi;
-    matches!(&latest.outcome, ProbeOutcome::Failed(ProbeFailure::Timeout(_)))
-        && ProbeKind::ALL.iter().filter(probes_node).any(has_answered_since)
+    ProbeKind::ALL.iter().filter(probes_node).any(has_succeeded)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::active_run::{ActiveRun, RunPhase};
 use super::diagnose::MAJORITY_FAULT_ONSET_WINDOW;
 use super::escalation::EscalationPosition;
-use super::follow_up_probes::is_superseded_timeout;
+use super::follow_up_probes::has_answered_since;
 use super::renewal_verification::NodeStateBeforeStep;
 use super::rule_applicability::playbook_targets;
 use super::tracked_finding::TrackedFinding;
@@ -21,7 +21,7 @@ use crate::finding::{FindingKey, FindingSubject};
 use crate::interface::command::{ManualRunOptions, RecoveryPlan, RecoveryRequest};
 use crate::interface::record::JournalRecord;
 use crate::interface::settings::OperatingMode;
-use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbeTarget};
 use crate::playbook::{Playbook, finish_interrupted_restart};
 use crate::reason::reason;
 use crate::safety::blocker::{
@@ -402,8 +402,10 @@ impl ClusterEngine {
         // Once per result, so that a probe in flight is not sent again at every poll.
         let due = now.duration_since(latest.sent_at) >= EXPEDITE_INTERVAL
             && self.observation_state.expedited_probes.get(request) != Some(&latest.finished_at);
-        let is_superseded = is_superseded_timeout(&self.observation_state.store, latest, latest.finished_at);
-        (due && is_superseded).then_some(latest.finished_at)
+        // After a gap in the network, a repair should not begin before every finding has had a new result.
+        let timed_out = matches!(&latest.outcome, ProbeOutcome::Failed(failure) if failure.is_process_unresponsive());
+        (due && timed_out && has_answered_since(&self.observation_state.store, latest, latest.finished_at))
+            .then_some(latest.finished_at)
     }
 
     /// Allocates the ID of the next run.

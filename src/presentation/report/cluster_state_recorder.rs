@@ -123,6 +123,7 @@ fn renders_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
             }),
             status.root_cause(),
             status.fault_on_node_majority.is_some(),
+            status.active_run.as_ref().map(|run| &run.id),
         );
         (
             worst,

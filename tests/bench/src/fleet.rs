@@ -270,8 +270,8 @@ mod tests {
         assert!(unhealthy.is_empty(), "{unhealthy:#?}");
         assert_eq!(
             mock.take_etcd_probe_intervals_ms().len(),
-            9,
-            "each of the nine etcd members should get two status requests"
+            9 * 3,
+            "each of the nine etcd members should get two status requests from each of two probes"
         );
     }
 }
