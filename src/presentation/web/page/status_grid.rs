@@ -52,7 +52,10 @@ fn job_list(state: &ClusterStateJson) -> Markup {
                 }
             }
         }
-        @for note in state.unchecked_job_notes() { p.quiet { (render_inline_code(&note)) } }
+        // During a fault, the notes would push the graphs off the screen.
+        @if state.headline.health_level == HealthLevel::Healthy {
+            @for note in state.unchecked_job_notes() { p.quiet { (render_inline_code(&note)) } }
+        }
     }
 }
 

@@ -223,6 +223,11 @@ async fn respond(request: Request<Incoming>, node_id: MockNodeId, state: Arc<Ser
         }
     }
     let plain = |body| Response::new(Full::new(body).with_trailers(Box::pin(ready(None)) as Trailers));
+    let error = |status, text: &'static [u8]| {
+        let mut response = plain(Bytes::from_static(text));
+        *response.status_mut() = status;
+        response
+    };
     let is_grpc = request.headers().get(CONTENT_TYPE).is_some_and(|value| value == "application/grpc");
     // The two servers share the port, and only the request for an API server's metrics accepts any media type.
     let is_for_apiserver = request.headers().get(ACCEPT).is_some_and(|value| value == "*/*");
@@ -232,10 +237,11 @@ async fn respond(request: Request<Incoming>, node_id: MockNodeId, state: Arc<Ser
         "/metrics" => plain(responses::etcd_metrics_without_leader().into()),
         "/api/v1/nodes" => plain(responses::node_table(node_id, state.node_counts).into()),
         "/readyz" | "/health" if !has_quorum => {
-            let mut response = plain(Bytes::from_static(b"[-]etcd failed: reason withheld\n"));
-            *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-            response
+            error(StatusCode::INTERNAL_SERVER_ERROR, b"[-]etcd failed: reason withheld\n")
         }
+        "/apis" => plain(Bytes::from_static(br#"{"items":[]}"#)),
+        // The optional job checks are not set up.
+        path if path.starts_with("/apis/apps/") => error(StatusCode::FORBIDDEN, b"forbidden"),
         _ if !is_grpc => plain(Bytes::from_static(APISERVER_VERSION_RESPONSE)),
         _ => {
             let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();

@@ -21,9 +21,13 @@ pub(super) fn write_manifests(layout: &LabLayout, node: LabNode, options: &LabUp
     let mut arguments = controller_manager_args(layout, manager_kubeconfig);
     if options.has_workers {
         arguments.extend([
+            "--controllers=node-lifecycle-controller".to_owned(),
             format!("--node-monitor-grace-period={NODE_GRACE_PERIOD_S}s"),
             "--node-monitor-period=1s".to_owned(),
         ]);
+    } else {
+        // The only controller whose requests are allowed without the role that the workers add.
+        arguments.push("--controllers=serviceaccount-token-controller".to_owned());
     }
     let manager = LabStaticPod { name: "kube-controller-manager", arguments, files };
     for mut pod in [apiserver, manager] {
@@ -110,14 +114,13 @@ fn apiserver_args(layout: &LabLayout, node: LabNode) -> Vec<String> {
     .to_vec()
 }
 
-/// Enables only the node lifecycle controller: the lab runs no workloads, and idle controllers only cost resources.
+/// The caller enables one controller: the lab runs no workloads, and idle controllers only cost resources.
 fn controller_manager_args(layout: &LabLayout, kubeconfig: PathBuf) -> Vec<String> {
     [
         ("kubeconfig", kubeconfig.display().to_string()),
         ("service-account-private-key-file", layout.key_file("service-account").display().to_string()),
         ("root-ca-file", layout.certificate_file("kubernetes-ca").display().to_string()),
         ("use-service-account-credentials", "false".to_owned()),
-        ("controllers", "node-lifecycle-controller".to_owned()),
         ("cert-dir", "/tmp".to_owned()),
     ]
     .map(|(name, value)| format!("--{name}={value}"))
