@@ -46,9 +46,8 @@ fn job_list(state: &ClusterStateJson) -> Markup {
     html! {
         ul.jobs aria-label="Jobs of the control plane" {
             @for job in &state.jobs {
-                li title=(job.text) {
+                li title=(job.took_ms.map_or(job.text.clone(), |millis| format!("done in {millis} ms"))) {
                     span class={ "sign " (job.level()) } { (job.symbol()) } " " (job.name)
-                    @if let Some(millis) = job.took_ms { span.quiet { " " (millis) " ms" } }
                 }
             }
         }
