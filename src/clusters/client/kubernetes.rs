@@ -128,6 +128,8 @@ pub struct ApiServerClient {
     on_disconnect: DisconnectCallback,
     /// The most recent `Retry-After`, in milliseconds; 0 for none.
     retry_after_ms: AtomicU64,
+    /// The responses with status 403, on all of its connections.
+    denials: Arc<AtomicU64>,
     connection: Mutex<Option<ApiServerConnection>>,
 }
 
@@ -139,6 +141,7 @@ impl ApiServerClient {
             credential,
             on_disconnect: DisconnectCallback::default(),
             retry_after_ms: AtomicU64::default(),
+            denials: Arc::default(),
             connection: Mutex::default(),
         }
     }
@@ -175,6 +178,11 @@ impl ApiServerClient {
             0 => None,
             millis => Some(Duration::from_millis(millis)),
         }
+    }
+
+    /// Returns how many requests of this client the server has denied since the last call.
+    pub(crate) fn take_denial_count(&self) -> u64 {
+        self.denials.swap(0, Ordering::Relaxed)
     }
 
     /// Opens a separate connection, for a probe that must see which server responds *now*.
@@ -231,15 +239,18 @@ impl ApiServerClient {
         deadline: StallExcludingInstant,
         disconnect_notifier: DisconnectNotifier,
     ) -> Result<ApiServerConnection, ProbeError> {
-        if let Some(route) = self.credential.route() {
+        let mut connection = if let Some(route) = self.credential.route() {
             let routing = ConnectionRouting::new(&self.credential, route, Some(self.address));
-            return routing.connect(auth, deadline, disconnect_notifier).await;
-        }
-        let started_at = StallExcludingInstant::now();
-        let stream = Box::new(dial(self.address, deadline).await?);
-        let tls_name = ServerName::from(self.address.ip());
-        let host = self.address.to_string();
-        establish_connection(stream, tls_name, host, auth, started_at, deadline, disconnect_notifier).await
+            routing.connect(auth, deadline, disconnect_notifier).await?
+        } else {
+            let started_at = StallExcludingInstant::now();
+            let stream = Box::new(dial(self.address, deadline).await?);
+            let tls_name = ServerName::from(self.address.ip());
+            let host = self.address.to_string();
+            establish_connection(stream, tls_name, host, auth, started_at, deadline, disconnect_notifier).await?
+        };
+        connection.denials = Arc::clone(&self.denials);
+        Ok(connection)
     }
 
     /// Closes the persistent connection if it is idle and at least `min_age` old, so that the next request verifies
@@ -302,6 +313,7 @@ pub struct ApiServerConnection {
     expiry: ConnectionExpiry,
     /// Whether a request is awaiting its response.
     in_flight: Arc<AtomicBool>,
+    denials: Arc<AtomicU64>,
     /// Maximum size of a response body.
     body_bytes_max: usize,
     /// Duration of the TCP connect.
@@ -403,6 +415,7 @@ async fn establish_connection(
         disconnect_notifier,
         expiry,
         in_flight,
+        denials: Arc::default(),
         body_bytes_max: BODY_BYTES_MAX,
         tcp_connect_duration: connected_at.saturating_duration_since(started_at),
         tls_handshake_duration: handshake_end.saturating_duration_since(handshake_start),
@@ -496,6 +509,7 @@ impl ApiServerConnection {
             self.sender.ready().await.map_err(|error| classify_hyper_error(&error))?;
             let response = self.sender.send_request(request).await.map_err(|error| classify_hyper_error(&error))?;
             let status = response.status().as_u16();
+            self.denials.fetch_add(u64::from(status == 403), Ordering::Relaxed);
             let retry_after = parse_retry_after(response.headers());
             let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
             self.server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());

@@ -89,7 +89,7 @@ impl ApiserverFunctionProbe {
         let on_chunk = |chunk: &[u8]| scanner.feed(chunk, |sample| scrape.add(&sample));
         require_success(connection.stream(METRICS_PATH, deadline, on_chunk).await?, METRICS_PATH)?;
         scanner.finish(|sample| scrape.add(&sample));
-        Ok(ProbeData::Counters(tracker.advance(scrape, Instant::now())))
+        Ok(ProbeData::Counters(tracker.advance(scrape, self.client.take_denial_count(), Instant::now())))
     }
 }
 

@@ -38,7 +38,7 @@ pub struct CounterSample {
     pub increases: Vec<CounterIncrease>,
     /// The resources of which an API server stores the most objects, with their numbers. The largest is first.
     pub largest_resources: Vec<(String, u64)>,
-    /// The requests that no authorizer allowed. They are usually a client's fault, so they only prompt a look at logs.
+    /// Other clients' requests that no authorizer allowed. They only prompt a look at the logs.
     pub denied_requests: u64,
 }
 

@@ -10,8 +10,8 @@ use crate::time::{MonotonicTime, SignedMonotonicTime};
 const MIN_DURATION: Duration = Duration::from_secs(20);
 /// A client retries a denied list or write within this time.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Fewer denials in one sample are a person's, or defib's own: with a narrow role, it causes up to a dozen.
-const MIN_DENIED_REQUESTS: u64 = 15;
+/// Fewer denials in one sample are a person's.
+const MIN_DENIED_REQUESTS: u64 = 3;
 /// Denials after a pause of this length are new.
 const MIN_PAUSE: Duration = Duration::from_secs(600);
 

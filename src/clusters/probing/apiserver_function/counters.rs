@@ -156,17 +156,20 @@ impl Scrape {
 pub(super) struct CounterTracker {
     deltas: CounterDeltas<2>,
     start_time_s: u64,
+    /// Denied requests of defib itself that came too late for the last scrape.
+    uncounted_own_denials: u64,
 }
 
 impl CounterTracker {
-    pub(super) fn advance(&mut self, scrape: Scrape, now: Instant) -> CounterSample {
+    /// `own_denials` is how many of defib's requests the server has denied since the last call.
+    pub(super) fn advance(&mut self, scrape: Scrape, own_denials: u64, now: Instant) -> CounterSample {
         // The start time is derived from the boot time, which may move by a second.
         if std::mem::replace(&mut self.start_time_s, scrape.start_time_s).abs_diff(scrape.start_time_s) > 1 {
             self.deltas.reset();
         }
         let (period, deltas) = self.deltas.advance(scrape.reading, now);
         let mut has_unserved_requests = false;
-        let mut denied_requests = 0;
+        let mut denied_requests = 0_u64;
         let mut increases = Vec::new();
         for (key, [amount, total]) in deltas.into_entries().filter(|(_, [amount, _])| *amount > 0) {
             match key {
@@ -182,6 +185,9 @@ impl CounterTracker {
                 }
             }
         }
+        let denials_left = denied_requests.saturating_sub(self.uncounted_own_denials);
+        self.uncounted_own_denials = own_denials.saturating_sub(denials_left);
+        let denied_requests = denials_left.saturating_sub(own_denials);
         // If a provider is listed twice, its first entry fails for every object that its second entry decrypts.
         increases.retain(|increase| {
             increase.kind != CounterKind::Decryption || has_unserved_requests || increase.amount > increase.total / 2
@@ -209,7 +215,7 @@ mod tests {
             let mut scrape = Scrape::new();
             let text = (lines.join("\n") + "\n").replace("} N", &format!("}} {}", number * 100));
             MetricsScanner::new(&METRIC_NAMES).feed(text.as_bytes(), |sample| scrape.add(&sample));
-            tracker.advance(scrape, start + Duration::from_secs(number * 10))
+            tracker.advance(scrape, 0, start + Duration::from_secs(number * 10))
         });
         let abnormal = sample.increases.into_iter().filter(|increase| increase.is_abnormal(sample.period));
         abnormal.map(|increase| (increase.kind, increase.subject)).collect()
@@ -267,6 +273,18 @@ mod tests {
             format!(r#"{WEBHOOK_REJECTIONS}{{error_type="no_error",name="policy"}} N"#),
         ];
         assert_eq!(abnormal_increases(&lines), []);
+    }
+
+    #[test]
+    fn own_denied_requests_do_not_count() {
+        let mut tracker = CounterTracker::default();
+        let counts = [(50, 0), (62, 12), (62, 5), (67, 0), (74, 3), (76, 0)].map(|(total, own)| {
+            let mut scrape = Scrape::new();
+            let text = format!("{AUTHORIZATIONS}{{result=\"no-opinion\"}} {total}\n");
+            MetricsScanner::new(&METRIC_NAMES).feed(text.as_bytes(), |sample| scrape.add(&sample));
+            tracker.advance(scrape, own, Instant::now()).denied_requests
+        });
+        assert_eq!(counts[1..], [0, 0, 0, 4, 2]);
     }
 
     #[test]

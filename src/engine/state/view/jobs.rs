@@ -35,13 +35,18 @@ impl<'a> ClusterView<'a> {
         (age <= MAX_DENIAL_AGE && self.apiserver_nodes().all(had_settled)).then_some(denial)
     }
 
-    /// Returns how long the node's API server has been up, if defib saw it start or its mirror pod tells.
+    /// Returns how long the node's API server has been up, if defib saw it start or its mirror pod tells. While
+    /// that pod cannot be read, it is the time for which defib has seen it ready.
     fn apiserver_uptime(&self, node: &NodeName) -> Option<Duration> {
         if let Some(at) = self.observations.probe_history.apiserver_readiness_changed_at(node) {
             return Some(self.now.duration_since(at));
         }
         let lookup = self.lookup_cluster_probe(ProbeKind::ControlPlaneObjects);
-        let Some(ProbeData::ControlPlaneObjects(objects)) = lookup.probe_data() else { return None };
+        let Some(ProbeData::ControlPlaneObjects(objects)) = lookup.probe_data() else {
+            let ready_since = self.observations.probe_history.apiserver_ready_since(node);
+            let is_awaited = lookup.failure().is_some() || matches!(lookup, ProbeLookup::NoResultYet);
+            return is_awaited.then(|| self.now.duration_since(ready_since.unwrap_or(self.now)));
+        };
         let pod = objects.kubelets.get(node)?.mirror_pods.iter().find(|pod| pod.name == APISERVER_POD_NAME)?;
         Some(pod.running_for? + lookup.request_age(self.now))
     }
