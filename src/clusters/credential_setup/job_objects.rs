@@ -1,7 +1,7 @@
 //! The objects with which the daemon tests the control plane's jobs. They have a namespace of their own.
 //!
-//! The role lets defib set the size of one ReplicaSet, and get tokens for one account without rights. It cannot
-//! change what the pods are, and the quota limits how many there are.
+//! The role lets defib set the size of one ReplicaSet, patch one ConfigMap that can never have data, and get tokens
+//! for one account without rights. It cannot change what the pods are, and the quota limits how many there are.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -30,6 +30,12 @@ pub fn job_objects() -> Vec<ManagedObject> {
         object("v1", "Namespace", "holds the objects that test the control plane's jobs", json!({})),
         object("v1", "ResourceQuota", &format!("allows {MAX_PODS} pods"), quota),
         object("v1", "ServiceAccount", "has no rights; the daemon presents its tokens", account),
+        object(
+            "v1",
+            "ConfigMap",
+            "can never have data; the daemon updates its annotations",
+            json!({ "immutable": true }),
+        ),
         object("apps/v1", "ReplicaSet", "scaled to 1 and back every two minutes; no node fits its pod", replica_set()),
     ];
     objects.extend(role_and_binding(Some(JOB_OBJECT_NAME), JOB_OBJECT_NAME, JOB_PERMISSIONS));

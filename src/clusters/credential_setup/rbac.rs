@@ -17,7 +17,17 @@ const OBJECT_NAME: &str = "defib-reader";
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 const RBAC_VERSION: &str = "rbac.authorization.k8s.io/v1";
 /// The fields that decide what an object grants or does.
-const CONTENT_FIELDS: [&str; 5] = ["rules", "aggregationRule", "roleRef", "subjects", "spec"];
+const CONTENT_FIELDS: [&str; 9] = [
+    "rules",
+    "aggregationRule",
+    "roleRef",
+    "subjects",
+    "spec",
+    "value",
+    "preemptionPolicy",
+    "globalDefault",
+    "immutable",
+];
 const HTTP_NOT_FOUND: u16 = 404;
 
 /// An object that defib creates in the cluster.

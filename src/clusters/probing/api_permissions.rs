@@ -91,6 +91,14 @@ pub const JOB_PERMISSIONS: &[ApiPermission] = &[
     ApiPermission {
         namespace: Some(JOB_OBJECT_NAME),
         api_group: "",
+        resource: "configmaps",
+        object_name: Some(JOB_OBJECT_NAME),
+        verbs: &["get", "patch"],
+        purpose: "updates, and which tests have ever passed",
+    },
+    ApiPermission {
+        namespace: Some(JOB_OBJECT_NAME),
+        api_group: "",
         resource: "pods",
         object_name: None,
         verbs: &["list"],

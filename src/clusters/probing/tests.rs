@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use defib_config::{EtcdMetricsConfig, NodeConfig, NodePorts, TalosCredential};
+use defib_config::{EtcdMetricsConfig, NodeConfig, NodePorts, PemFilePaths, TalosCredential};
 use defib_engine::interface::event::EngineEvent;
 use defib_engine::observation::ProbeData;
 use tokio::sync::mpsc;
@@ -54,6 +54,14 @@ pub(super) fn cluster_config(fixture: &TlsFixture, port: u16) -> ClusterConfig {
             talosconfig_file: fixture.directory.path().join("talosconfig"),
             context: None,
         }),
+        ..minimal_cluster_config("home", nodes, NodePorts { apiserver: port, etcd: port, talos: port })
+    }
+}
+
+/// A cluster whose only credential is for its API servers.
+pub(super) fn kubernetes_only_config(nodes: Vec<NodeConfig>, credential: PemFilePaths, port: u16) -> ClusterConfig {
+    ClusterConfig {
+        kubernetes_credential: Some(credential.into()),
         ..minimal_cluster_config("home", nodes, NodePorts { apiserver: port, etcd: port, talos: port })
     }
 }

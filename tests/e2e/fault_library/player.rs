@@ -93,7 +93,12 @@ impl Player<'_> {
     }
 
     fn watch(&mut self, daemon: &DaemonProcess) -> Result<(), PlayError> {
-        self.await_healthy("status", || self.cluster.has_daemon_read_every_node())?;
+        // A refusal from the daemon's start on is a policy, not a fault.
+        let has_tested_jobs = || {
+            let report = self.cluster.report_of("status");
+            report["jobs"].as_array().into_iter().flatten().all(|job| job["state"] != "unknown")
+        };
+        self.await_healthy("status", || self.cluster.has_daemon_read_every_node() && has_tested_jobs())?;
         if self.is_in_effect() {
             return Err(PlayError::VerifiedTooEarly);
         }

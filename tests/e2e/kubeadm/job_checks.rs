@@ -52,6 +52,8 @@ fn assert_rights_are_minimal(cluster: &KubeadmCluster) {
         let text = stdout_and_stderr(&run(&line));
         assert!(text.contains("is forbidden: User \"defib\" cannot"), "{line}: {text}");
     }
+    let filled = run(&format!(r#"-n {NAME} patch configmap {NAME} -p {{"immutable":false,"data":{{"a":"b"}}}}"#));
+    assert!(stdout_and_stderr(&filled).contains("field is immutable"), "{}", stdout_and_stderr(&filled));
     // The scale subresource accepts the patch, and ignores everything but the size.
     run(&format!("-n {NAME} patch replicaset {NAME} --subresource scale --type merge -p {template}"));
     let replica_set = cluster.run_on_node(LabNode::Cp1, &format!("kubectl -n {NAME} get replicaset {NAME} -o json"));

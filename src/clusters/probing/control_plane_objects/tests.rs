@@ -1,6 +1,6 @@
 //! Tests the probe against an API server on loopback. The objects are abridged responses of a kubeadm cluster.
 
-use defib_config::{ClusterConfig, NodeConfig};
+use defib_config::NodeConfig;
 use defib_engine::observation::{MirrorPod, PodExit, ProbeFailure, ProbeKind, ProbeTarget};
 use defib_system::clock::Clock;
 use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa};
@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
-use crate::client::kubernetes::tests::TlsFixture;
 use crate::probing::ClusterObserver;
+use crate::probing::tests::kubernetes_only_config;
 
 const CERTIFICATE_EXPIRY_YEAR: i32 = 2100;
 
@@ -34,14 +34,9 @@ impl TestCluster {
             std::future::ready(())
         })
         .await;
-        let cluster = ClusterConfig {
-            nodes: vec![NodeConfig::new("down", [127, 0, 0, 2].into()), NodeConfig::new("first", LOOPBACK)],
-            kubernetes_credential: Some(ca.write_client_credential(directory.path()).into()),
-            etcd_credential: None,
-            etcd_metrics: None,
-            talos_credential: None,
-            ..crate::probing::tests::cluster_config(&TlsFixture::new(), server.address.port())
-        };
+        let nodes = vec![NodeConfig::new("down", [127, 0, 0, 2].into()), NodeConfig::new("first", LOOPBACK)];
+        let cluster =
+            kubernetes_only_config(nodes, ca.write_client_credential(directory.path()), server.address.port());
         let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
         TestCluster { observer, requests, _server: server, _directory: directory }
     }

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use defib_config::{ClusterConfig, NodeConfig};
+use defib_config::NodeConfig;
 use defib_engine::observation::ProbeTarget;
 use defib_system::clock::Clock;
 use defib_transport::testing::{LOOPBACK, LoopbackServer, TestCa, tls_acceptor};
@@ -13,8 +13,8 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::client::kubernetes::tests::TlsFixture;
 use crate::probing::ClusterObserver;
+use crate::probing::tests::kubernetes_only_config;
 
 #[derive(Default)]
 struct Api {
@@ -23,6 +23,7 @@ struct Api {
     is_controller_stuck: bool,
     is_scheduler_stuck: bool,
     rejects_pods: bool,
+    rejects_updates: bool,
     is_webhook_down: bool,
     lacks_apps_api: bool,
     refuses_to_issue: bool,
@@ -31,6 +32,7 @@ struct Api {
     /// The claims of the tokens that it issues and accepts.
     issuer: &'static str,
     account_uid: &'static str,
+    config_map: Value,
     /// Each as `METHOD PATH`, with the status of the response.
     requests: Vec<(String, u16)>,
 }
@@ -71,6 +73,15 @@ impl Api {
             "token" if self.signs_with_wrong_key => (201, json!({ "status": { "token": self.token() + "x" } })),
             "token" => (201, json!({ "status": { "token": self.token() } })),
             _ if self.lacks_apps_api => (404, json!({ "message": "no such resource" })),
+            _ if request.uri.path().contains("/configmaps/") => match (request.method.as_str(), request.uri.query()) {
+                ("GET", _) => (200, self.config_map.clone()),
+                _ if self.rejects_updates => (422, json!({ "message": "no params found" })),
+                (_, Some("dryRun=All")) => (200, json!({})),
+                _ => {
+                    self.config_map = serde_json::from_slice(body).unwrap();
+                    (200, json!({}))
+                }
+            },
             "scale" => {
                 self.replicas = serde_json::from_slice::<Value>(body).unwrap()["spec"]["replicas"].as_u64().unwrap();
                 (200, json!({}))
@@ -113,14 +124,9 @@ impl TestCluster {
             std::future::ready(())
         })
         .await;
-        let cluster = ClusterConfig {
-            nodes: vec![NodeConfig::new("cp1", LOOPBACK)],
-            kubernetes_credential: Some(ca.write_client_credential(directory.path()).into()),
-            etcd_credential: None,
-            etcd_metrics: None,
-            talos_credential: None,
-            ..crate::probing::tests::cluster_config(&TlsFixture::new(), server.address.port())
-        };
+        let nodes = vec![NodeConfig::new("cp1", LOOPBACK)];
+        let cluster =
+            kubernetes_only_config(nodes, ca.write_client_credential(directory.path()), server.address.port());
         let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
         if is_daemon {
             observer.allow_job_tests();
@@ -175,6 +181,28 @@ async fn rejected_pod_is_a_miss_only_after_one_was_admitted() {
     assert_eq!(probe(|_| ()).await, ["writes done", &untested[0], &untested[1]]);
     probe(|api| api.rejects_pods = false).await;
     assert!(probe(|api| api.rejects_pods = true).await.contains(&format!("writes missed 1: {reason}")));
+}
+
+#[tokio::test]
+async fn refusal_is_a_miss_for_a_new_daemon_if_an_earlier_one_was_admitted() {
+    for (kind, miss) in [(ProbeKind::WorkloadJobs, "writes missed 1"), (ProbeKind::TokenJob, "tokens missed 1")] {
+        let first = TestCluster::start(Api::default(), true).await;
+        first.probe(kind, |_| ()).await;
+        let config_map = first.api.lock().unwrap().config_map.clone();
+        let api = Api { config_map, rejects_pods: true, refuses_to_issue: true, ..Api::default() };
+        let results = TestCluster::start(api, true).await.probe(kind, |_| ()).await;
+        assert!(results.iter().any(|result| result.starts_with(miss)), "{results:?}");
+    }
+}
+
+#[tokio::test]
+async fn rejected_update_is_a_miss_although_scaling_works() {
+    let cluster = TestCluster::start(Api { rejects_updates: true, ..Api::default() }, true).await;
+    let probe = |change: fn(&mut Api)| cluster.probe(ProbeKind::WorkloadJobs, change);
+    assert!(probe(|_| ()).await[0].starts_with("writes not tested: a policy refuses updating"));
+    probe(|api| api.rejects_updates = false).await;
+    let miss = "writes missed 1: updating the test ConfigMap failed (status 422 \"no params found\")";
+    assert_eq!(probe(|api| api.rejects_updates = true).await, [miss, "controllers done", "scheduling done"]);
 }
 
 #[tokio::test]

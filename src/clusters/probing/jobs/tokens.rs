@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use defib_engine::observation::{Job, JobOutcome, JobResult, NodeName, ProbeFailure, TimeoutStage};
+use defib_engine::observation::{Job, JobMiss, JobOutcome, JobResult, NodeName, ProbeFailure, TimeoutStage};
 use defib_engine::time::HumanDuration;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::StallExcludingInstant;
@@ -21,7 +21,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::{REQUEST_TIMEOUT, RequestError, Server, missed, on_each, parse_object, replica_set_path};
+use super::api::{TestApi, replica_set_path};
+use super::{REQUEST_TIMEOUT, RequestError, Server, missed, on_each};
 use crate::client::kubernetes::{ApiRequest, ApiServerClient};
 use crate::client::object_reads::ObjectReader;
 use crate::probing::api_permissions::JOB_OBJECT_NAME;
@@ -60,25 +61,38 @@ impl TokenTest {
         TokenTest { lifetime, held: VecDeque::new(), needs_new_token: false, turn: 0, has_had_token: false }
     }
 
+    pub(super) fn expect_admission(&mut self) {
+        self.has_had_token = true;
+    }
+
     /// Returns `None` if defib cannot get a token for its test account.
     pub(super) async fn run(&mut self, ready: &[Server]) -> Option<Vec<JobResult>> {
         self.held.retain(|token| token.age() < token.lifetime * RENEWAL_PERCENT / 100);
         let is_due = self.held.back().is_none_or(|last| last.age() >= last.lifetime / TOKENS_PER_LIFETIME);
         let mut issued = None;
-        let mut not_issued = None;
-        if is_due || self.needs_new_token {
-            let server = ready.get(self.turn % ready.len())?;
+        let mut not_issued = Vec::new();
+        let issuers = if is_due || self.needs_new_token { ready.len() } else { 0 };
+        // If one server issues no token, the others show whether that is its own fault.
+        for server in ready.iter().cycle().skip(self.turn % ready.len().max(1)).take(issuers) {
             match self.request_token(server).await {
                 Ok(token) => {
                     self.has_had_token = true;
                     self.held.retain(|held| held.account_uid == token.account_uid);
                     issued = Some(token);
+                    break;
                 }
                 Err(JobOutcome::NotSetUp) => {
                     *self = TokenTest::new(self.lifetime);
                     return None;
                 }
-                Err(outcome) => not_issued = Some((server.0.clone(), outcome)),
+                Err(outcome) => {
+                    let has_responded = !matches!(&outcome, JobOutcome::Missed(JobMiss { failure: Some(_), .. }));
+                    not_issued.push((server.0.clone(), outcome));
+                    // The probe has no time to wait for each server.
+                    if !has_responded {
+                        break;
+                    }
+                }
             }
         }
         let mut outcomes = match issued.as_ref().or(self.held.back()) {
@@ -107,10 +121,9 @@ impl TokenTest {
         struct Status {
             token: String,
         }
-        let mut reader = ObjectReader::new(client, StallExcludingInstant::now() + REQUEST_TIMEOUT);
+        let mut api = TestApi::new(client);
         // Unless the operator has added the test's objects, defib sends nothing but reads.
-        let read = async { parse_object::<IgnoredAny>(&reader.send(ApiRequest::get(&replica_set_path())).await?) };
-        match read.await {
+        match api.send::<IgnoredAny>(ApiRequest::get(&replica_set_path())).await {
             Err(error) if error.is_missing_or_forbidden() => return Err(JobOutcome::NotSetUp),
             Err(error) if !self.has_had_token => {
                 return Err(JobOutcome::NotTested(format!("reading the test ReplicaSet failed ({error})")));
@@ -119,10 +132,9 @@ impl TokenTest {
         }
         let path = format!("/api/v1/namespaces/{JOB_OBJECT_NAME}/serviceaccounts/{JOB_OBJECT_NAME}/token");
         let body = json!({ "spec": { "expirationSeconds": self.lifetime.as_secs() } }).to_string().into_bytes();
-        reader.deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
         let issue = async {
-            let response = reader.send(ApiRequest { method: Method::POST, body, ..ApiRequest::get(&path) }).await?;
-            let token = Token::parse(&parse_object::<TokenRequest>(&response)?.status.token, node);
+            let request = ApiRequest { method: Method::POST, body, ..ApiRequest::get(&path) };
+            let token = Token::parse(&api.send::<TokenRequest>(request).await?.status.token, node);
             let malformed = ProbeFailure::MalformedResponse("expected a JSON Web Token".to_owned());
             token.ok_or(RequestError::NoResponse(malformed.into()))
         };

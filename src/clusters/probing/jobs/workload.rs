@@ -1,7 +1,8 @@
 //! Scales the test ReplicaSet from 0 to 1, waits for its pod and for the scheduler's report, and scales it back.
 //!
 //! The test begins by scaling to 0 through every API server. That takes each server through authorization and
-//! admission, and removes a pod that an earlier process has left. The servers take turns at the rest.
+//! admission, and removes a pod that an earlier process has left. A policy for all resources does not cover `scale`,
+//! so each server also gets the dry run of an ordinary update. The servers take turns at the rest.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,15 +11,13 @@ use defib_engine::observation::{Job, JobOutcome, JobResult, NodeName};
 use defib_engine::time::HumanDuration;
 use defib_node_logs::parsers::secrets::mask_secrets_and_shorten;
 use defib_system::timeout_clock::{StallExcludingInstant, sleep};
-use hyper::Method;
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
+use super::api::{TestApi, config_map_path, replica_set_path};
 use super::pending_pods::{Pod, Status};
-use super::{REQUEST_TIMEOUT, RequestError, Server, missed, on_each, parse_object, replica_set_path};
+use super::{RequestError, Server, missed, on_each};
 use crate::client::kubernetes::{ApiRequest, ApiServerClient};
-use crate::client::object_reads::ObjectReader;
 use crate::probing::api_permissions::JOB_OBJECT_NAME;
 use crate::probing::control_plane_objects::api_types::ObjectList;
 
@@ -29,6 +28,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How an API server begins its message for status 500, as when a webhook is down. No policy causes that.
 const SERVER_ERROR_PHRASE: &str = "Internal error occurred";
 const SCALING: &str = "scaling the test ReplicaSet";
+const UPDATING: &str = "updating the test ConfigMap";
 
 #[derive(Debug, Default)]
 pub(super) struct WorkloadTest {
@@ -36,6 +36,7 @@ pub(super) struct WorkloadTest {
     turn: usize,
     /// A refusal counts only after the same request has been admitted. Until then, a policy may forbid the test.
     has_scaled: bool,
+    has_updated: bool,
     has_had_pod: bool,
 }
 
@@ -52,6 +53,13 @@ struct Spec {
     replicas: u64,
 }
 
+/// The first requests to one server.
+enum Reset {
+    Unreadable(RequestError),
+    NotScaled(RequestError),
+    Scaled { duration: Duration, update: Result<(), RequestError> },
+}
+
 /// How far the control plane got with the pod.
 enum Progress {
     Handled {
@@ -59,16 +67,23 @@ enum Progress {
         scheduling: JobOutcome,
     },
     NotReconciled(&'static str),
-    /// Admission refused the pod or kept it from the scheduler, as this clause says.
-    Refused(String),
+    /// Admission refused the pod or kept it from the scheduler.
+    Refused {
+        reason: String,
+        is_server_error: bool,
+    },
     ScaledByAnotherClient,
 }
 
 impl WorkloadTest {
+    pub(super) fn expect_admission(&mut self) {
+        (self.has_scaled, self.has_updated, self.has_had_pod) = (true, true, true);
+    }
+
     /// Returns `None` if no API server lets defib read the ReplicaSet.
     pub(super) async fn run(&mut self, ready: &[Server]) -> Option<Vec<JobResult>> {
         let resets = on_each(ready, |_, client| reset(client)).await;
-        if resets.values().all(|reset| reset.as_ref().is_err_and(RequestError::is_missing_or_forbidden)) {
+        if resets.values().all(|reset| matches!(reset, Reset::Unreadable(error) if error.is_missing_or_forbidden())) {
             *self = WorkloadTest::default();
             return None;
         }
@@ -76,12 +91,17 @@ impl WorkloadTest {
         let mut writable = Vec::new();
         for (node, reset) in resets {
             let outcome = match reset {
-                Ok(Ok(duration)) => {
+                Reset::Scaled { duration, update } => {
                     writable.extend(ready.iter().find(|(name, _)| *name == node));
-                    JobOutcome::Done(duration)
+                    self.has_updated |= update.is_ok();
+                    match update {
+                        Ok(()) => JobOutcome::Done(duration),
+                        Err(error) if error.is_object_missing() => JobOutcome::NotSetUp,
+                        Err(error) => error.into_write_outcome(UPDATING, self.has_updated),
+                    }
                 }
-                Ok(Err(error)) => error.into_write_outcome(SCALING, self.has_scaled),
-                Err(error) => error.into_outcome("reading the test ReplicaSet"),
+                Reset::NotScaled(error) => error.into_write_outcome(SCALING, self.has_scaled),
+                Reset::Unreadable(error) => error.into_outcome("reading the test ReplicaSet"),
             };
             results.push(JobResult::new(Job::Write, Some(&node), outcome));
         }
@@ -110,7 +130,7 @@ impl WorkloadTest {
         // The request to scale up may have arrived although it failed.
         let scaled_back = api.scale(0).await;
         let untested = |reason: &str| JobOutcome::NotTested(reason.to_owned());
-        let outcomes = match progress.and_then(|progress| scaled_back.map(|_| progress)) {
+        let outcomes = match progress.and_then(|progress| scaled_back.map(|()| progress)) {
             // The same server is tested again.
             Err(error) => {
                 writes.retain(|write| write.node.as_ref() != Some(node));
@@ -125,8 +145,8 @@ impl WorkloadTest {
                 missed(format!("defib's test pod was not {verb} within {}", HumanDuration(PATIENCE))),
                 untested("there was no test pod"),
             ],
-            Ok(Progress::Refused(reason)) => {
-                let is_fault = self.has_had_pod || reason.contains(SERVER_ERROR_PHRASE);
+            Ok(Progress::Refused { reason, is_server_error }) => {
+                let is_fault = self.has_had_pod || is_server_error;
                 writes.extend(is_fault.then(|| JobResult::new(Job::Write, None, missed(reason.clone()))));
                 [untested(&reason), untested(&reason)]
             }
@@ -153,7 +173,8 @@ impl WorkloadTest {
         let is_decided = |pod: Option<&Pod>| pod.is_none_or(|pod| pod.scheduler_report().is_some());
         let pod = match pod {
             Some(pod) if !pod.is_for_default_scheduler() => {
-                return Ok(Progress::Refused("a policy keeps the test pod from the default scheduler".to_owned()));
+                let reason = "a policy keeps the test pod from the default scheduler".to_owned();
+                return Ok(Progress::Refused { reason, is_server_error: false });
             }
             pod if is_decided(pod.as_ref()) => pod,
             _ => api.wait_for_pod(is_decided).await?,
@@ -172,39 +193,29 @@ impl WorkloadTest {
     }
 }
 
-/// Reads the ReplicaSet. If that works, scales it to 0.
-async fn reset(client: Arc<ApiServerClient>) -> Result<Result<Duration, RequestError>, RequestError> {
+async fn reset(client: Arc<ApiServerClient>) -> Reset {
     let mut api = TestApi::new(&client);
-    api.replica_set().await?;
-    Ok(api.scale(0).await)
+    if let Err(error) = api.replica_set().await {
+        return Reset::Unreadable(error);
+    }
+    let started_at = Instant::now();
+    match api.scale(0).await {
+        Ok(()) => Reset::Scaled { duration: started_at.elapsed(), update: api.rehearse_update().await },
+        Err(error) => Reset::NotScaled(error),
+    }
 }
 
-/// The requests of the test, over one connection.
-struct TestApi<'a>(ObjectReader<'a>);
-
 impl TestApi<'_> {
-    fn new(client: &ApiServerClient) -> TestApi<'_> {
-        TestApi(ObjectReader::new(client, StallExcludingInstant::now()))
-    }
-
-    async fn send<T: DeserializeOwned>(&mut self, request: ApiRequest<'_>) -> Result<T, RequestError> {
-        self.0.deadline = StallExcludingInstant::now() + REQUEST_TIMEOUT;
-        parse_object(&self.0.send(request).await?)
-    }
-
     async fn replica_set(&mut self) -> Result<ReplicaSet, RequestError> {
         self.send(ApiRequest::get(&replica_set_path())).await
     }
 
-    /// Returns how long the request took.
-    async fn scale(&mut self, replicas: u8) -> Result<Duration, RequestError> {
-        let started_at = Instant::now();
-        let path = replica_set_path() + "/scale";
-        let body = json!({ "spec": { "replicas": replicas } }).to_string().into_bytes();
-        let content_type = "application/merge-patch+json";
-        self.send::<IgnoredAny>(ApiRequest { method: Method::PATCH, content_type, body, ..ApiRequest::get(&path) })
-            .await?;
-        Ok(started_at.elapsed())
+    async fn scale(&mut self, replicas: u8) -> Result<(), RequestError> {
+        self.patch(&(replica_set_path() + "/scale"), json!({ "spec": { "replicas": replicas } })).await
+    }
+
+    async fn rehearse_update(&mut self) -> Result<(), RequestError> {
+        self.patch(&(config_map_path() + "?dryRun=All"), json!({})).await
     }
 
     /// Returns the test pod once it, or its absence, meets the condition, or else after [`PATIENCE`].
@@ -225,9 +236,10 @@ impl TestApi<'_> {
         let replica_set = self.replica_set().await?;
         Ok(match replica_set.status.condition("ReplicaFailure") {
             _ if replica_set.spec.replicas != 1 => Progress::ScaledByAnotherClient,
-            Some(failure) => {
-                Progress::Refused(format!("the test pod is rejected ({})", mask_secrets_and_shorten(&failure.message)))
-            }
+            Some(failure) => Progress::Refused {
+                reason: format!("the test pod is rejected ({})", mask_secrets_and_shorten(&failure.message)),
+                is_server_error: failure.message.contains(SERVER_ERROR_PHRASE),
+            },
             None => Progress::NotReconciled("created"),
         })
     }
