@@ -224,8 +224,8 @@ async fn run_loop(
         start_record,
     };
     let make_backend = |hub: &Arc<StatusHub>| {
-        let status_for_snapshots = is_daemon_with_journal.then(|| Arc::clone(hub));
-        RealClusterBackend::start(&config, startup.claims, fallbacks, events, clock, status_for_snapshots)
+        let daemon_status = is_daemon_with_journal.then(|| Arc::clone(hub));
+        RealClusterBackend::start(&config, startup.claims, fallbacks, events, clock, daemon_status)
     };
     let AssembledDaemon {
         status_hub,

@@ -3,31 +3,15 @@
 //! kubeadm allows only anonymous users to read it, so the request has no client certificate.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::TlsConfigAndAuthHeader;
-use rustls::SignatureScheme;
-use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::sign::CertifiedKey;
+use defib_transport::tls::without_client_certificate;
 
 use super::kubernetes::connect_to_host;
 
 const CLUSTER_INFO_PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
-
-#[derive(Debug)]
-struct NoClientCertificate;
-
-impl ResolvesClientCert for NoClientCertificate {
-    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        None
-    }
-
-    fn has_certs(&self) -> bool {
-        false
-    }
-}
 
 /// Returns the host and the port of the published endpoint; `None` if the cluster publishes none.
 pub(super) async fn fetch_control_plane_endpoint(
@@ -35,11 +19,8 @@ pub(super) async fn fetch_control_plane_endpoint(
     auth: TlsConfigAndAuthHeader,
     deadline: StallExcludingInstant,
 ) -> Result<Option<(String, u16)>, ProbeError> {
-    let mut tls = (*auth.tls_config).clone();
-    tls.client_auth_cert_resolver = Arc::new(NoClientCertificate);
-    tls.resumption = Resumption::disabled();
-    let mut connection =
-        connect_to_host(&apiserver.ip().to_string(), &[apiserver], Arc::new(tls).into(), deadline).await?;
+    let tls = without_client_certificate(&auth.tls_config);
+    let mut connection = connect_to_host(&apiserver.ip().to_string(), &[apiserver], tls.into(), deadline).await?;
     let response = connection.get(CLUSTER_INFO_PATH, deadline).await?;
     match response.status {
         200 => Ok(parse_server(&response.body)),

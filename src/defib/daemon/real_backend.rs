@@ -51,12 +51,18 @@ struct ProbeSupervisor {
     hypervisors: BTreeMap<String, Arc<dyn HypervisorDriver>>,
     events: mpsc::Sender<EngineEvent>,
     clock: Clock,
-    /// For scheduled etcd snapshots: the clusters' published status, because a snapshot needs a cluster without a
-    /// failure or a running repair, and the lock that allows one snapshot at a time. `None` disables snapshots,
-    /// and the tests of the jobs that write.
-    snapshot_status_and_lock: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
+    /// `None` in a process that only watches. It takes no snapshot, and tests no job that writes.
+    daemon_duties: Option<DaemonDuties>,
     backup_identities: Arc<IdentitySource>,
     threads: ProbeThreads,
+}
+
+/// What only the daemon with the journal needs.
+struct DaemonDuties {
+    /// A snapshot needs a cluster without a failure or a running repair.
+    status: Arc<StatusHub>,
+    /// Allows one snapshot at a time.
+    snapshot_lock: Arc<Mutex<()>>,
 }
 
 /// The probes of one cluster, or those of the connectivity test addresses. They end when this is dropped.
@@ -69,15 +75,15 @@ struct ProbeTasks {
 }
 
 impl RealClusterBackend {
-    /// Starts the probes, and sends their results to the loop through `events`. Scheduled etcd snapshots run only if
-    /// `status_for_snapshots` is given.
+    /// Starts the probes, and sends their results to the loop through `events`. Only with `daemon_status` does it take
+    /// scheduled etcd snapshots and test the jobs that write.
     pub(super) fn start(
         config: &Config,
         claims: ClusterClaims,
         api_fallbacks: ApiFallbackProxies,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
-        status_for_snapshots: Option<Arc<StatusHub>>,
+        daemon_status: Option<Arc<StatusHub>>,
     ) -> Result<RealClusterBackend, DaemonError> {
         let threads = ProbeThreads::start().map_err(DaemonError::SpawnProbeThread)?;
         // Repair steps save logs and etcd snapshots here.
@@ -87,14 +93,14 @@ impl RealClusterBackend {
             let _guard = threads.first().enter_runtime();
             tokio::spawn(self_monitor::report_own_health(config.journal_dir.clone(), clock, events.clone()));
         }
-        let snapshot_status_and_lock = status_for_snapshots.map(|hub| (hub, Arc::default()));
+        let daemon_duties = daemon_status.map(|status| DaemonDuties { status, snapshot_lock: Arc::default() });
         let probes = ProbeSupervisor {
             clusters: BTreeMap::new(),
             network_checks: None,
             hypervisors: BTreeMap::new(),
             events,
             clock,
-            snapshot_status_and_lock,
+            daemon_duties,
             backup_identities: Arc::new(IdentitySource::new(config)),
             threads,
         };
@@ -164,7 +170,7 @@ impl ProbeSupervisor {
         let (probe_requests, request_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
         let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
         let observer = Arc::new(ClusterObserver::with_shared_clients(Arc::clone(&clients), network_checks, self.clock));
-        if self.snapshot_status_and_lock.is_some() {
+        if self.daemon_duties.is_some() {
             observer.allow_job_tests();
         }
         let mut tasks = JoinSet::new();
@@ -176,7 +182,7 @@ impl ProbeSupervisor {
             *started_probe_count,
         ));
         *started_probe_count += observer.configured_probes().len();
-        if let Some((hub, snapshot_lock)) = &self.snapshot_status_and_lock {
+        if let Some(DaemonDuties { status: hub, snapshot_lock }) = &self.daemon_duties {
             for directory in observer.snapshot_dirs().cloned() {
                 let Some(cluster) = clusters.iter().find(|cluster| cluster.name == directory.cluster).cloned() else {
                     continue;
