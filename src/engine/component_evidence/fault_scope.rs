@@ -7,8 +7,8 @@ use crate::diagnosis::component_programs::{dependencies, own_programs};
 use crate::diagnosis::{self, Component, FailureMode, ObservedNodeCondition};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::status::{ClusterStatus, Finding};
-use crate::observation::NodeName;
 use crate::observation::NodeProgram::{self, Etcd, K3s};
+use crate::observation::{Job, NodeName};
 use crate::time::UnixMs;
 
 /// A fault that defib finds this soon after its own start may be much older.
@@ -44,10 +44,15 @@ impl FaultScope {
     /// Returns `None` if there is no fault on the nodes.
     pub(super) fn from_status(status: &ClusterStatus, monitored_since: UnixMs) -> Option<FaultScope> {
         let (root, began_at) = find_root_and_start(status)?;
-        let component = diagnosis::find_rule(root.rule_name)?.component;
+        let rule = diagnosis::find_rule(root.rule_name)?;
+        let component = rule.component;
         if component.spec().layer <= StackLayer::Host {
             return None;
         }
+        // Only a program that runs and responds is tested, so those that start it have done their part.
+        let is_job_test = Job::ALL
+            .iter()
+            .any(|job| *job != Job::AcceptClients && rule.stops_job(*job) && rule.probe_kinds.contains(&job.probe()));
         let failures = || status.findings.iter().filter(|finding| finding.severity.is_outage_or_degraded());
         let affects = |key: &FindingKey, node: &NodeName| key.subject.node().is_none_or(|subject| subject == node);
         let predates_monitoring = began_at <= monitored_since.later_by(STARTUP_PERIOD);
@@ -71,7 +76,7 @@ impl FaultScope {
             if keys.any(|key| key.rule_name == root.rule_name && affects(key, node)) {
                 scope.failing_nodes.insert(node.clone());
                 scope.add_logs(node, own_programs(component), LogRelevance::RootCause);
-                scope.add_logs(node, dependencies(component), LogRelevance::Dependency);
+                scope.add_logs(node, dependencies(component).filter(|_| !is_job_test), LogRelevance::Dependency);
                 for finding in failures().filter(|finding| affects(&finding.key, node)) {
                     scope.add_logs(node, programs_of(finding), LogRelevance::Affected);
                 }

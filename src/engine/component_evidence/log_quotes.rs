@@ -61,8 +61,8 @@ pub(super) fn select_quotes(
             let was_healthy_since = Some(logged_at) < reports.last_read_while_healthy_at;
             // A service that restarted and then stayed quiet still has its fatal line near the end of the log.
             let has_restarted = message.level == LogLevel::Fatal && unit_state == Some(ServiceState::Running);
-            let has_kept_running =
-                *relevance != LogRelevance::RootCause && message.last_occurrence_age > RECOVERY_PERIOD_BEFORE_STOP;
+            let has_kept_running = message.last_occurrence_age > RECOVERY_PERIOD_BEFORE_STOP
+                && (*relevance != LogRelevance::RootCause || has_newer_lasting_error(message, log));
             let has_ended = has_restarted && (was_healthy_since || has_kept_running)
                 || was_healthy_since && !is_last_error(message, log)
                 || *read_at < fault.began_at;
@@ -289,6 +289,14 @@ fn is_recent(
         _ => MAX_LEAD_TIME_IN_OTHER_LOGS,
     };
     logged_at >= fault.began_at.earlier_by(lead_time)
+}
+
+fn has_newer_lasting_error(message: &LogMessage, log: &LogSummary) -> bool {
+    log.messages.iter().any(|other| {
+        other.level >= LogLevel::Error
+            && other.first_occurrence_age < message.last_occurrence_age
+            && is_repeating(other, log)
+    })
 }
 
 /// A burst of lines during one start does not count.

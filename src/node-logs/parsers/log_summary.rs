@@ -55,8 +55,10 @@ const ROUTINE_PHRASES: &str = "nameserver limits|service account token has expir
     system container stats|required revision has been compacted|oom score|not running in cis mode|\
     request stats|runtimeconfig from runtime service|no relationship found between node|on inactive stream|\
     cgroup deleted|applyoomscoreadj|set rlimit on max file handles";
-/// defib's own probes cause these. They read the certificate of etcd's peer port without presenting one.
-const OWN_PROBE_PHRASES: &str = "peer endpoint: tls: client didn't provide a certificate|endpoint: eof";
+/// defib's own probes cause these. They read the certificate of etcd's peer port without presenting one, and
+/// delete the test pod while the scheduler still looks at it.
+const OWN_PROBE_PHRASES: &str = "peer endpoint: tls: client didn't provide a certificate|endpoint: eof|\
+    status after running postfilter plugins";
 /// HAProxy logs this at its highest level whenever it is stopped.
 const CLEAN_STOP_PHRASE: &str = "exited with code 143 (terminated)";
 /// Talos logs these when a service has exited or could not be started.
@@ -233,11 +235,7 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<LogEntr
         }
         follows_plain_text = level.is_none() || level == Some(LogLevel::Fatal);
         if is_continuation(content) {
-            let is_crash = |entry: &&mut LogEntry| PANIC_PREFIXES.iter().any(|start| entry.text.starts_with(start));
-            // A repeated panic and `[signal SIGSEGV: …]` may stand between the first line and the trace.
-            for crash in entries.iter_mut().rev().take(3).map(|(_, entry)| entry).filter(is_crash) {
-                crash.panic_frame = crash.panic_frame.take().or_else(|| parse_program_frame(content));
-            }
+            add_continuation(&mut entries, content);
             continue;
         }
         // The fields of an informational line are often flags, whose names may have any of the phrases.
@@ -269,6 +267,21 @@ fn parse_lines(program: NodeProgram, log: &str, clock: NodeClock) -> Vec<LogEntr
     let first_ms = entries.iter().find_map(|(at_ms, _)| *at_ms).unwrap_or(clock.now_ms);
     let age = |at_ms: Option<i64>| age_at(at_ms.unwrap_or(first_ms), clock.now_ms);
     entries.into_iter().map(|(at_ms, entry)| LogEntry { age: age(at_ms), ..entry }).collect()
+}
+
+fn add_continuation(entries: &mut [(Option<i64>, LogEntry)], line: &str) {
+    // klog puts an error that has line breaks on the following lines.
+    if let Some((_, entry)) = entries.last_mut()
+        && let Some(message) = entry.text.strip_suffix(" err=<")
+    {
+        entry.text = format!("{message}: {}", line.trim());
+        entry.statement.clone_from(&entry.text);
+    }
+    let is_crash = |entry: &&mut LogEntry| PANIC_PREFIXES.iter().any(|start| entry.text.starts_with(start));
+    // A repeated panic and `[signal SIGSEGV: …]` may stand between the first line and the trace.
+    for crash in entries.iter_mut().rev().take(3).map(|(_, entry)| entry).filter(is_crash) {
+        crash.panic_frame = crash.panic_frame.take().or_else(|| parse_program_frame(line));
+    }
 }
 
 /// Returns the function in a line of a Go stack trace, without its package's directory and its arguments.

@@ -22,6 +22,7 @@ fn parses_the_time_level_and_text_of_each_format() {
     for (line, level) in [
         (r#"E0101 01:09:00.000000       1 sync.go:7] "sync failed" err="disk full" pod="a""#, Error),
         (r#"E0101 01:09:00.000000       1 run.go:72] "command failed" err="sync failed: disk full""#, Fatal),
+        ("E0101 01:09:00.000000       1 sync.go:7] \"sync failed\" err=<\n\tdisk full\n\tmore\n > pod=\"a\"", Error),
         (r#"{"level":"warn","ts":"2026-01-01T00:09:00Z","msg":"sync failed","error":"disk full"}"#, Warning),
         (r#"{"ts":1767226140000.1,"msg":"sync failed","err":"disk full"}"#, Error),
         (r#"{"ts":1767226140000.1,"msg":"sync failed","v":0,"err":"disk full"}"#, Info),
