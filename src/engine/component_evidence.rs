@@ -25,6 +25,7 @@ use crate::observation::{
     ClusterChange, ClusterChangeKind, ComponentReport, ConfigSummary, Consumers, ErrorClass, EtcdStatus, LogMessage,
     LogSummary, NodeName, NodeProgram, NodeServices, NodeSetting, ProbeKind, ServiceState,
 };
+use crate::state::node_baselines::NodeBaseline;
 use crate::state::store::ObservationStore;
 use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
@@ -296,7 +297,8 @@ fn next_request_for_denials(
     requested_at: MonotonicTime,
     now: MonotonicTime,
 ) -> Option<MonotonicTime> {
-    let since = store.denials.counted_since(now).or(store.replaced_token_flag(node).and(Some(store.watched_since)))?;
+    let replacements = store.node_baselines.get(node).into_iter().flat_map(NodeBaseline::token_replacements);
+    let since = replacements.map(|(_, replacement)| replacement.at).chain(store.denials.counted_since(now)).max()?;
     let since = since.max(store.containers_changed_at.unwrap_or_default());
     Some(requested_at + requested_at.duration_since(since).max(MIN_INTERVAL_DURING_DENIALS))
 }

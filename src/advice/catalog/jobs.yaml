@@ -29,17 +29,19 @@ steps:
     kind: inspect
     if-cause-unknown: true
     text: >-
-      Check that the server on {node} listens and can open files, and the firewall there and on the path from defib's
-      host. Restart nothing that still works: it could not connect again.
+      After a TLS error, check the server's certificate on {node}. Otherwise, check that it listens and can open files,
+      and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect
+      again.
   free-node-address:
     text: >-
       Find out which other machine has the address {address}, and remove it from that machine's network configuration.
       If none has, issue {node} a certificate of its own. Do not accept a new SSH host key for {node}.
   accept-earlier-tokens:
     text: >-
-      Make the API server on {node} accept the earlier issuer, audience and key again. `--service-account-issuer` and
-      `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens fail, check those
-      flags, the signing key and the node's clock. After a revert, restart the pods that got a token in between.
+      If a policy refuses new tokens, correct it. Otherwise, make the API server on {node} accept the earlier issuer,
+      audience and key again. `--service-account-issuer` and `--service-account-key-file` can be repeated, and
+      `--api-audiences` is a list. If new tokens are rejected, check those flags, the signing key and the node's clock.
+      After a revert, restart the pods that got a token in between.
     variants:
       - when: [talos]
         text: >-

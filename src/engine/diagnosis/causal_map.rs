@@ -292,6 +292,12 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         rationale: "A webhook that covers leases keeps the kubelets and the controllers from renewing theirs.",
     },
     LinkOverride {
+        causes: &[&machine::consistency::INVALID_CERTIFICATE_RULE],
+        effects: &[&jobs::connections::APISERVER_RULE, &jobs::connections::ETCD_RULE],
+        replacement_link: Some(CausalLink::RegardlessOfOrder),
+        rationale: "These servers load a new certificate without a restart.",
+    },
+    LinkOverride {
         causes: &[&jobs::denied_requests::CONTROLLER_MANAGER_RULE],
         effects: &[&jobs::RECONCILE_RULE],
         replacement_link: Some(CausalLink::RegardlessOfOrder),

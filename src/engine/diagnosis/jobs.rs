@@ -12,7 +12,7 @@ use super::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleT
 use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{Job, JobMiss, JobOutcome, JobResult, NodeName, NodeProgram, ProbeKind};
-use crate::reason::{UnknownVerdictReason, reason};
+use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -22,8 +22,8 @@ const REFUSAL_DEBOUNCE_TIMING: DebounceTiming = DebounceTiming::open_after_ms(20
 pub(crate) static TOKENS_RULE: DiagnosisRule = DiagnosisRule {
     name: "tokens-rejected",
     description: "for 20s, the API server has rejected a service account token that a pod could still have, or \
-                  failed to issue one. Without that test: all API servers replaced their issuer or audience at once, \
-                  and this one keeps logging rejected credentials",
+                  failed to issue one. Without that test, or after a revert: all API servers have replaced their \
+                  issuer, audience or keys, and one keeps logging rejected credentials",
     title: "service account tokens do not work on {node}",
     past_title: "service account tokens did not work on {node}",
     component: Component::ApiserverRequests,
@@ -34,7 +34,7 @@ pub(crate) static TOKENS_RULE: DiagnosisRule = DiagnosisRule {
     debounce_timing: REFUSAL_DEBOUNCE_TIMING,
     thresholds: &[&TOKEN_LIFETIME],
     assessor: Assessor::Node(|view, node, was_open| match assess(view, Job::AcceptTokens, Some(node), was_open) {
-        RuleVerdict::ConditionAbsent if !was_done(view, Job::AcceptTokens) => assess_replaced_token_flags(view, node),
+        RuleVerdict::ConditionAbsent => assess_replaced_token_flags(view, node),
         verdict => verdict,
     }),
 };
@@ -53,8 +53,8 @@ pub static TOKEN_LIFETIME: Threshold = Threshold {
 
 pub(crate) static WRITES_RULE: DiagnosisRule = DiagnosisRule {
     name: "writes-failing",
-    description: "for 20s, the API server has failed or refused to scale defib's test ReplicaSet, or has begun to \
-                  refuse its pod",
+    description: "for 20s, the API server has failed or refused to scale defib's test ReplicaSet or to update its \
+                  ConfigMap, or has begun to refuse its pod",
     title: "writes through the API server on {node} are failing",
     past_title: "writes through the API server on {node} were failing",
     component: Component::ApiserverRequests,
@@ -87,7 +87,7 @@ pub(crate) static APIS_RULE: DiagnosisRule = DiagnosisRule {
     // Longer than a restart of the API's server.
     debounce_timing: DebounceTiming::open_after_ms(45_000),
     thresholds: &[],
-    assessor: Assessor::Cluster(|view, was_open| assess(view, Job::ServeApis, None, was_open).keep_pending_if(false)),
+    assessor: Assessor::Cluster(assess_apis),
 };
 
 pub(crate) static RECONCILE_RULE: DiagnosisRule = DiagnosisRule {
@@ -153,6 +153,18 @@ fn assess(view: &ClusterView<'_>, job: Job, node: Option<&NodeName>, finding_was
         .keep_pending_if(longest.count < JobMiss::FAILING_COUNT)
 }
 
+/// If other API servers reach the API, the fault is on the path from those that do not.
+fn assess_apis(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
+    let mut verdict = assess(view, Job::ServeApis, None, finding_was_open).keep_pending_if(false);
+    if let (RuleVerdict::Raised(evidence), Some((results, _))) = (&mut verdict, view.job_results(Job::ServeApis)) {
+        let nodes = Vec::from_iter(results.filter_map(|result| result.miss().and(result.node.as_ref())));
+        if !nodes.is_empty() && was_done(view, Job::ServeApis) {
+            evidence.text += &format!(". This affects only {}, so check the network there", join_with_and(&nodes));
+        }
+    }
+    verdict
+}
+
 fn has_result(view: &ClusterView<'_>, job: Job, is_wanted: fn(&JobResult) -> bool) -> bool {
     view.job_results(job).is_some_and(|(mut results, _)| results.any(is_wanted))
 }
@@ -166,19 +178,26 @@ fn has_other_step_failed(view: &ClusterView<'_>, job: Job) -> bool {
     others.any(|other| has_result(view, *other, |result| result.miss().is_some()))
 }
 
-/// If only some nodes have changed, the finding is `token-flags-differ`.
+/// If only some nodes have changed, the finding is `token-flags-differ`. The test keeps no token from during a failure,
+/// so after a revert only the logs show whether any pod has one.
 fn assess_replaced_token_flags(view: &ClusterView<'_>, node: &NodeName) -> RuleVerdict {
-    let replaced = |node| view.observations.replaced_token_flag(node);
-    let Some((flag, earlier)) = replaced(node).filter(|_| view.apiserver_nodes().all(|node| replaced(node).is_some()))
-    else {
-        return RuleVerdict::ConditionAbsent;
+    let lifetime = view.threshold_duration(&TOKEN_LIFETIME);
+    let replaced = |node| {
+        view.observations.node_baselines.get(node)?.token_replacements().find(|(_, replacement)| {
+            view.now < replacement.at + lifetime
+                && (replacement.is_revert(lifetime) || !was_done(view, Job::AcceptTokens))
+        })
     };
+    let Some((flag, replacement)) = replaced(node) else { return RuleVerdict::ConditionAbsent };
+    if !view.apiserver_nodes().all(|node| replaced(node).is_some()) {
+        return RuleVerdict::ConditionAbsent;
+    }
     // A load balancer may send the pods' requests to only some of the nodes.
     if view.apiserver_nodes().all(|node| view.repeated_denial(node, NodeProgram::Apiserver).is_none()) {
         return RuleVerdict::ConditionAbsent;
     }
     RuleVerdict::raised(format!(
         "{flag} no longer includes {}, and tokens have been rejected since that change",
-        earlier.join(" or ")
+        replacement.dropped.join(" or ")
     ))
 }

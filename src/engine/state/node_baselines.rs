@@ -9,32 +9,51 @@ use crate::observation::{
 use crate::state::node_map::NodeMap;
 use crate::time::MonotonicTime;
 
-/// The kubelet replaces a pod's token within this time, so replaced keys and issuers stop mattering then.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Connection timeouts that last longer are an outage of the node or of its link, not lost packets.
 const MAX_DROPOUT: Duration = Duration::from_secs(4);
 const MAX_DROPOUTS: usize = 16;
 /// A node lets defib log in within this time after its network is up.
 const MAX_BOOT_TIME: Duration = Duration::from_secs(120);
 
-/// The keys, issuers or audiences that an API server has accepted without a break.
+/// The keys, issuers or audiences that an API server accepts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AcceptedValues {
-    pub(crate) values: Vec<String>,
-    /// When it last had one of them.
+    values: Vec<String>,
     confirmed_at: MonotonicTime,
+    last_replacement: Option<Replacement>,
+}
+
+/// A change that kept none of the accepted values, so that the tokens from before it are no longer valid.
+#[derive(Clone, Debug)]
+pub(crate) struct Replacement {
+    pub(crate) dropped: Vec<String>,
+    /// When the API server last accepted them.
+    pub(crate) at: MonotonicTime,
+    /// Set if this change undid the previous one: how long that had lasted.
+    undid_change_after: Option<Duration>,
 }
 
 impl AcceptedValues {
     fn record(&mut self, current: &[String], at: MonotonicTime) {
-        if !self.are_replaced_by(current) || at.duration_since(self.confirmed_at) >= TOKEN_LIFETIME {
-            *self = AcceptedValues { values: current.to_vec(), confirmed_at: at };
+        let undone = self.last_replacement.take_if(|earlier| !are_disjoint(&earlier.dropped, current));
+        let dropped = std::mem::replace(&mut self.values, current.to_vec());
+        if are_disjoint(&dropped, current) {
+            let undone = undone.filter(|earlier| earlier.undid_change_after.is_none());
+            let undid_change_after = undone.map(|earlier| self.confirmed_at.duration_since(earlier.at));
+            self.last_replacement = Some(Replacement { dropped, at: self.confirmed_at, undid_change_after });
         }
+        self.confirmed_at = at;
     }
 
-    /// Whether the tokens that pods may still have are no longer valid.
-    pub(crate) fn are_replaced_by(&self, current: &[String]) -> bool {
-        are_disjoint(&self.values, current)
+    pub(crate) fn last_replacement(&self) -> Option<&Replacement> {
+        self.last_replacement.as_ref()
+    }
+}
+
+impl Replacement {
+    /// Whether it harms only the pods that got a token since the change that it undid.
+    pub(crate) fn is_revert(&self, token_lifetime: Duration) -> bool {
+        self.undid_change_after.is_some_and(|duration| duration < token_lifetime)
     }
 }
 
@@ -42,7 +61,7 @@ impl AcceptedValues {
 pub(crate) struct NodeBaseline {
     pub(crate) service_account_keys: AcceptedValues,
     /// By flag.
-    pub(crate) token_flags: BTreeMap<String, AcceptedValues>,
+    token_flags: BTreeMap<String, AcceptedValues>,
     pub(crate) has_reported_own_hostname: bool,
     /// Since when the node has reported the VIP on a network interface.
     pub(crate) holds_vip_since: Option<MonotonicTime>,
@@ -89,6 +108,14 @@ impl NodeBaselines {
 }
 
 impl NodeBaseline {
+    /// Returns the last replacement of each setting that decides which tokens are valid, with its flag.
+    pub(crate) fn token_replacements(&self) -> impl Iterator<Item = (&str, &Replacement)> {
+        // In reverse, the issuer comes before the audiences, which default to it.
+        let flags = self.token_flags.iter().rev().map(|(flag, values)| (flag.as_str(), values));
+        let settings = flags.chain([("--service-account-key-file", &self.service_account_keys)]);
+        settings.filter_map(|(flag, values)| Some((flag, values.last_replacement()?)))
+    }
+
     /// Whether the node was unreachable shortly before this time, or since.
     pub(crate) fn was_silent_around(&self, at: MonotonicTime) -> bool {
         self.last_silent_at.is_some_and(|silent_at| at.duration_since(silent_at) < MAX_BOOT_TIME)

@@ -17,8 +17,8 @@ use self::change_tracker::ChangeTracker;
 use self::latest_results::LatestResults;
 use crate::observation::{
     APISERVER_POD_NAME, ClusterApiState, ControlPlaneObjects, DiskError, FromProbeData, LifecycleStage,
-    MachineReplacement, NodeConsistency, NodeName, NodeProgram, Observation, PodContainer, ProbeData, ProbeKind,
-    ProbeOutcome, ProbeTarget, ServiceState, VmState, VmStopInitiator,
+    MachineReplacement, NodeName, NodeProgram, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome,
+    ProbeTarget, ServiceState, VmState, VmStopInitiator,
 };
 use crate::platform::Platform;
 use crate::state::apiserver_etcd_access_failures::EtcdAccessFailures;
@@ -383,16 +383,6 @@ impl ObservationStore {
     pub(crate) fn latest_node_data<T: FromProbeData>(&self, node: &NodeName) -> Option<&T> {
         let (_, data) = self.latest_by_node.get(node)?.get(&T::KIND)?.node_and_data()?;
         T::from_data(data)
-    }
-
-    /// Returns a token flag of which the node's API server has lately replaced every value, and the earlier values.
-    pub(crate) fn replaced_token_flag(&self, node: &NodeName) -> Option<(&String, &[String])> {
-        let current = &self.latest_node_data::<NodeConsistency>(node)?.token_flags;
-        let mut flags = self.node_baselines.get(node)?.token_flags.iter();
-        // In reverse, the issuer comes before the audiences, which default to it.
-        let (flag, earlier) =
-            flags.rfind(|(flag, earlier)| current.get(*flag).is_some_and(|values| earlier.are_replaced_by(values)))?;
-        Some((flag, &earlier.values))
     }
 
     /// Iterates over the latest observations, in order.

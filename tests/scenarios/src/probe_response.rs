@@ -69,6 +69,8 @@ fn parse_tls_failure(text: &str) -> Result<Option<ProbeFailure>, String> {
         (TlsFault::Expired(None), "has expired".to_owned())
     } else if text == "tls not yet valid" {
         (TlsFault::NotYetValid(None), "is not yet valid".to_owned())
+    } else if text == "tls wrong purpose" {
+        (TlsFault::Other, "is not valid for server authentication".to_owned())
     } else if let Some(names) = text.strip_prefix("tls wrong name") {
         let names = names.split_whitespace().map(str::to_owned).collect();
         (TlsFault::NameMismatch { names }, "is not valid for this address".to_owned())

@@ -2,11 +2,13 @@
 //!
 //! A correct rotation first adds the new public key everywhere, so the key sets always overlap.
 
+use crate::diagnosis::jobs::TOKEN_LIFETIME;
 use crate::diagnosis::replica_comparison::{absent_unless_peer_unknown, nodes_outvoting};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{Job, NodeConsistency, NodeName, ProbeKind, ServiceAccountKeys, are_disjoint};
 use crate::reason::join_with_and;
+use crate::state::node_baselines::AcceptedValues;
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -43,15 +45,18 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     };
     let keys_of = |node| Some((node, view.node_probe_data::<ServiceAccountKeys>(node).ok()?.key_ids.as_slice()));
     let all = view.apiserver_nodes().filter_map(keys_of);
-    let has_replaced_keys = |(node, keys): (&NodeName, &[String])| {
-        view.observations.node_baselines.get(node).is_some_and(|past| past.service_account_keys.are_replaced_by(keys))
+    let lifetime = view.threshold_duration(&TOKEN_LIFETIME);
+    let has_replaced_keys = |node: &NodeName| {
+        let past = view.observations.node_baselines.get(node).map(|past| &past.service_account_keys);
+        let replacement = past.and_then(AcceptedValues::last_replacement);
+        replacement.is_some_and(|replacement| view.now < replacement.at + lifetime && !replacement.is_revert(lifetime))
     };
     let others = nodes_outvoting(node, all.clone());
     // Of two nodes that disagree, the one that has changed is at fault.
     let is_other_at_fault = || {
         others.len() * 2 == all.clone().count()
-            && !has_replaced_keys((node, own))
-            && all.clone().any(|entry| others.contains(&entry.0) && has_replaced_keys(entry))
+            && !has_replaced_keys(node)
+            && all.clone().any(|(other, _)| others.contains(&other) && has_replaced_keys(other))
     };
     if !others.is_empty() && !is_other_at_fault() {
         let others = join_with_and(&others);
@@ -59,7 +64,7 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             "it has no key in common with {others}, so they reject each other's tokens"
         ));
     }
-    if all.clone().all(has_replaced_keys) {
+    if all.clone().all(|(node, _)| has_replaced_keys(node)) {
         return RuleVerdict::raised(
             "the keys were replaced without a rotation, so older tokens are rejected".to_owned(),
         );

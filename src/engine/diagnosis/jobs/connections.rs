@@ -6,7 +6,9 @@
 use crate::diagnosis::tls_endpoints::{self, TlsEndpoint};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
-use crate::observation::{Job, JobMiss, NodeName, NodeProgram, ProbeFailure, ProbeKind, TimeoutStage};
+use crate::observation::{
+    Job, JobMiss, NodeConsistency, NodeName, NodeProgram, ProbeFailure, ProbeKind, TimeoutStage, TlsFault,
+};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -94,12 +96,19 @@ impl Server {
             return None;
         }
         if let Some(failure) = lookup.failure() {
-            // If defib has never trusted the server, the fault is in its own configuration: see `trust-mismatch`.
-            return Some(failure).filter(|failure| is_known || !matches!(failure, ProbeFailure::Tls { .. }));
+            return (is_known || !self.may_be_defibs_fault(view, node, failure)).then_some(failure);
         }
         let (mut results, _) = view.job_results(Job::AcceptClients)?;
         let miss = results.find(|result| result.program == self.program && result.node.as_ref() == Some(node))?.miss();
         miss.filter(|miss| miss.count >= JobMiss::FAILING_COUNT && lookup.probe_data().is_some())?.failure.as_ref()
+    }
+
+    /// Whether defib's own CA file, addresses or clock could explain the failure: see `trust-mismatch`.
+    fn may_be_defibs_fault(&self, view: &ClusterView<'_>, node: &NodeName, failure: &ProbeFailure) -> bool {
+        let ProbeFailure::Tls { fault, .. } = failure else { return false };
+        let files = view.node_probe_data::<NodeConsistency>(node);
+        let has_invalid_file = files.is_ok_and(|files| !files.invalid_certificates.is_empty());
+        !has_invalid_file && (*fault != TlsFault::Other || !self.endpoint.is_trusted_on_any_node(view))
     }
 
     /// Says whether the node or the path to it is more likely at fault.

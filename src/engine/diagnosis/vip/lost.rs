@@ -41,6 +41,11 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         Some(ProbeFailure::ErrorStatus { .. }) => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
         Some(failure) if failure.is_unusable_response() => {
             if any_apiserver_has_same_failure(view, failure) {
+                // A load balancer also forwards to the servers that work, so the fault is only that node's.
+                if view.endpoint_is_load_balancer() && view.apiserver_nodes().any(|node| view.is_apiserver_ready(node))
+                {
+                    return RuleVerdict::ConditionAbsent;
+                }
                 return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip));
             }
             RuleVerdict::raised(view.unexpected_vip_server().map(|server| server.description).unwrap_or_default())
