@@ -508,6 +508,14 @@ groups:
             If the kubelet and containerd are running, check the node conditions: `kubectl describe node NODE`. For x509 or Unauthorized errors in the logs, reissue the kubelet's kubeconfig. For timeouts, check the route and MTU to the API server.
           runbook_url: http://127.0.0.1:9870/findings#node-not-ready
 
+      - alert: ControlPlaneCertificateFileInvalid
+        expr: defib:incident{root="certificate-file-invalid"}
+        annotations:
+          summary: '{{ $labels.cluster }}: a certificate on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is invalid'
+          description: |-
+            Before anything restarts on NODE, restore the matching files from a backup, or issue the certificate again from the cluster's CA.
+          runbook_url: http://127.0.0.1:9870/findings#certificate-file-invalid
+
       - alert: ControlPlaneHaproxyDown
         expr: defib:incident{root="haproxy-down"}
         annotations:
@@ -648,7 +656,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: new connections to etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
           description: |-
-            Check that the server on NODE listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
+            After a TLS error, check the server's certificate on NODE. Otherwise, check that it listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
           runbook_url: http://127.0.0.1:9870/findings#etcd-connections-failing
 
       - alert: ControlPlaneEtcdMembersDisagree
@@ -989,10 +997,10 @@ groups:
           summary: '{{ $labels.cluster }}: new connections to the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} are failing'
           description: |-
             On Talos:
-            Check that the server on NODE listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
+            After a TLS error, check the server's certificate on NODE. Otherwise, check that it listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
             Check the API server logs on NODE: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
             On kubeadm:
-            Check that the server on NODE listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
+            After a TLS error, check the server's certificate on NODE. Otherwise, check that it listens and can open files, and the firewall there and on the path from defib's host. Restart nothing that still works: it could not connect again.
             Check the API server logs on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$' --label io.kubernetes.pod.namespace=kube-system)`. "ID cannot be empty" means that the container does not exist.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-connections-failing
 
@@ -1061,9 +1069,9 @@ groups:
           summary: '{{ $labels.cluster }}: service account tokens do not work on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
           description: |-
             On Talos:
-            Revert the cluster endpoint or the service account key in the machine configuration of NODE, or accept the earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock. After a revert, restart the pods that got a token in between.
+            Revert the cluster endpoint or the service account key in the machine configuration of NODE, or accept the earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the policy that the error names, or the node's clock. After a revert, restart the pods that got a token in between.
             On kubeadm:
-            Make the API server on NODE accept the earlier issuer, audience and key again. `--service-account-issuer` and `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens fail, check those flags, the signing key and the node's clock. After a revert, restart the pods that got a token in between.
+            If a policy refuses new tokens, correct it. Otherwise, make the API server on NODE accept the earlier issuer, audience and key again. `--service-account-issuer` and `--service-account-key-file` can be repeated, and `--api-audiences` is a list. If new tokens are rejected, check those flags, the signing key and the node's clock. After a revert, restart the pods that got a token in between.
           runbook_url: http://127.0.0.1:9870/findings#tokens-rejected
 
       - alert: ControlPlaneWritesFailing

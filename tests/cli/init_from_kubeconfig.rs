@@ -211,8 +211,8 @@ fn init_asks_on_a_terminal() {
         stdout.read_to_end(&mut screen).unwrap();
         assert_eq!(script.0.wait().unwrap().code(), Some(expected_code), "{}", String::from_utf8_lossy(&screen));
     }
-    // The default answer adds the seven objects of the job checks.
-    assert_eq!(host.server.state().objects.len(), RBAC_OBJECT_COUNT + 7);
+    // The default answer adds the eight objects of the job checks.
+    assert_eq!(host.server.state().objects.len(), RBAC_OBJECT_COUNT + 8);
 }
 
 #[test]

@@ -47,8 +47,8 @@ steps:
         text: >-
           Revert the cluster endpoint or the service account key in the machine configuration of {node}, or accept the
           earlier issuer as well: with `accepted.issuers` in `KubeServiceAccountConfig`, or else with the API server's
-          `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the node's clock. After a
-          revert, restart the pods that got a token in between.
+          `service-account-issuer` and `api-audiences` arguments. If new tokens fail, check the policy that the error
+          names, or the node's clock. After a revert, restart the pods that got a token in between.
   fix-refused-write:
     text: Correct the policy, quota, role or flag that the error names, or revert the change that preceded it.
   restore-aggregated-api:

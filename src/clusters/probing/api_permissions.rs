@@ -94,7 +94,7 @@ pub const JOB_PERMISSIONS: &[ApiPermission] = &[
         resource: "configmaps",
         object_name: Some(JOB_OBJECT_NAME),
         verbs: &["get", "patch"],
-        purpose: "updates, and which tests have ever passed",
+        purpose: "updates, and which writes were ever admitted",
     },
     ApiPermission {
         namespace: Some(JOB_OBJECT_NAME),

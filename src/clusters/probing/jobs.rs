@@ -4,9 +4,9 @@
 //! They test only the servers that their liveness probes have found working, and count the misses in a row. The last
 //! two need the objects of `credential_setup::job_objects`, and are the only probes that send anything but a read.
 
+mod admissions;
 mod api;
 mod clients;
-mod first_pass;
 mod pending_pods;
 #[cfg(test)]
 mod tests;
@@ -67,7 +67,6 @@ struct ProbeState {
     misses: BTreeMap<(Job, NodeProgram, Option<NodeName>), (u64, Instant)>,
     /// When the test last found that its objects are missing or denied.
     not_set_up_at: Option<Instant>,
-    is_first_pass_noted: bool,
 }
 
 #[derive(Debug)]
@@ -92,12 +91,7 @@ impl JobsProbe {
             etcd_members: nodes().filter_map(|(name, node)| Some((name.clone(), node.etcd_member.clone()?))).collect(),
             readiness,
             may_write: AtomicBool::new(false),
-            state: Mutex::new(ProbeState {
-                test,
-                misses: BTreeMap::new(),
-                not_set_up_at: None,
-                is_first_pass_noted: false,
-            }),
+            state: Mutex::new(ProbeState { test, misses: BTreeMap::new(), not_set_up_at: None }),
         }
     }
 
@@ -122,11 +116,12 @@ impl JobsProbe {
                 let members = self.etcd_members.iter().filter(|(name, _)| servers.is_etcd_responding(name));
                 Some(test.run(&ready, members.cloned().collect()).await)
             }
-            JobTest::Tokens(_) | JobTest::Workload(_) if may_try => state.test_with_objects(kind, &ready).await,
+            JobTest::Tokens(test) if may_try => test.run(&ready).await,
+            JobTest::Workload(test) if may_try => test.run(&ready).await,
             JobTest::Tokens(_) | JobTest::Workload(_) => None,
         };
         if may_try && results.is_none() {
-            (state.not_set_up_at, state.is_first_pass_noted) = (Some(started_at), false);
+            state.not_set_up_at = Some(started_at);
         }
         let mut results = match results {
             Some(results) => results,
@@ -143,41 +138,7 @@ impl JobsProbe {
     }
 }
 
-impl JobTest {
-    async fn run_with_objects(&mut self, ready: &[Server]) -> Option<Vec<JobResult>> {
-        match self {
-            JobTest::Clients(_) => None,
-            JobTest::Tokens(test) => test.run(ready).await,
-            JobTest::Workload(test) => test.run(ready).await,
-        }
-    }
-
-    fn expect_admission(&mut self) {
-        match self {
-            JobTest::Clients(_) => {}
-            JobTest::Tokens(test) => test.expect_admission(),
-            JobTest::Workload(test) => test.expect_admission(),
-        }
-    }
-}
-
 impl ProbeState {
-    /// Returns `None` if the objects are missing.
-    async fn test_with_objects(&mut self, kind: ProbeKind, ready: &[Server]) -> Option<Vec<JobResult>> {
-        let results = self.test.run_with_objects(ready).await?;
-        let Some((_, client)) = ready.first().filter(|_| !self.is_first_pass_noted) else { return Some(results) };
-        if results.iter().all(|result| matches!(result.outcome, JobOutcome::Done(_))) {
-            self.is_first_pass_noted = first_pass::note(client, kind).await;
-        } else if first_pass::is_noted(client, kind).await {
-            self.is_first_pass_noted = true;
-            self.test.expect_admission();
-            if results.iter().all(|result| result.miss().is_none()) {
-                return self.test.run_with_objects(ready).await;
-            }
-        }
-        Some(results)
-    }
-
     fn count_misses(&mut self, results: &mut [JobResult], started_at: Instant) {
         let earlier = std::mem::take(&mut self.misses);
         for result in results {

@@ -84,10 +84,10 @@ enum CredentialsSubcommand {
     Rbac,
     /// Add or remove the objects with which the daemon tests the control plane's jobs
     ///
-    /// With them, the daemon presents a service account token to each API server, and scales a ReplicaSet whose pod
-    /// never runs, to see the controller manager and the scheduler work. They are in the namespace defib-job-check.
-    /// This command needs an admin kubeconfig, and shows its plan first. A running daemon notices the change within
-    /// seven minutes.
+    /// With them, the daemon presents a service account token to each API server, updates an empty ConfigMap, and
+    /// scales a ReplicaSet whose pod never runs, to see the controller manager and the scheduler work. They are in the
+    /// namespace defib-job-check. This command needs an admin kubeconfig, and shows its plan first. A running daemon
+    /// notices the change within seven minutes.
     #[command(after_help = "Examples:\n  \
                       defib credentials job-checks\n  \
                       defib credentials job-checks --remove --yes\n\nExit codes:\n  \

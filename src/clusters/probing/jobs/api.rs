@@ -10,10 +10,6 @@ use crate::client::kubernetes::{ApiRequest, ApiServerClient};
 use crate::client::object_reads::ObjectReader;
 use crate::probing::api_permissions::JOB_OBJECT_NAME;
 
-pub(super) fn replica_set_path() -> String {
-    format!("/apis/apps/v1/namespaces/{JOB_OBJECT_NAME}/replicasets/{JOB_OBJECT_NAME}")
-}
-
 pub(super) fn config_map_path() -> String {
     format!("/api/v1/namespaces/{JOB_OBJECT_NAME}/configmaps/{JOB_OBJECT_NAME}")
 }

@@ -78,7 +78,10 @@ impl Api {
                 _ if self.rejects_updates => (422, json!({ "message": "no params found" })),
                 (_, Some("dryRun=All")) => (200, json!({})),
                 _ => {
-                    self.config_map = serde_json::from_slice(body).unwrap();
+                    let patch: Value = serde_json::from_slice(body).unwrap();
+                    for (key, value) in patch["metadata"]["annotations"].as_object().unwrap() {
+                        self.config_map["metadata"]["annotations"][key] = value.clone();
+                    }
                     (200, json!({}))
                 }
             },
@@ -190,8 +193,11 @@ async fn refusal_is_a_miss_for_a_new_daemon_if_an_earlier_one_was_admitted() {
         first.probe(kind, |_| ()).await;
         let config_map = first.api.lock().unwrap().config_map.clone();
         let api = Api { config_map, rejects_pods: true, refuses_to_issue: true, ..Api::default() };
-        let results = TestCluster::start(api, true).await.probe(kind, |_| ()).await;
-        assert!(results.iter().any(|result| result.starts_with(miss)), "{results:?}");
+        let second = TestCluster::start(api, true).await;
+        let has_miss = |results: Vec<String>| results.iter().any(|result| result.starts_with(miss));
+        assert!(has_miss(second.probe(kind, |_| ()).await));
+        let results = second.probe(kind, |api| api.config_map = json!({ "metadata": { "uid": "new" } })).await;
+        assert!(!results.concat().contains("missed"), "{results:?}");
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use defib_engine::observation::{Job, JobMiss, JobOutcome, JobResult, NodeName, ProbeFailure, TimeoutStage};
+use defib_engine::observation::{Job, JobOutcome, JobResult, NodeName, ProbeFailure, TimeoutStage};
 use defib_engine::time::HumanDuration;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_system::timeout_clock::StallExcludingInstant;
@@ -18,10 +18,10 @@ use defib_transport::ProbeError;
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::api::{TestApi, replica_set_path};
+use super::admissions::{Admissions, Write};
+use super::api::TestApi;
 use super::{REQUEST_TIMEOUT, RequestError, Server, missed, on_each};
 use crate::client::kubernetes::{ApiRequest, ApiServerClient};
 use crate::client::object_reads::ObjectReader;
@@ -29,6 +29,8 @@ use crate::probing::api_permissions::JOB_OBJECT_NAME;
 
 const TOKENS_PER_LIFETIME: u32 = 10;
 const RENEWAL_PERCENT: u32 = 80;
+/// The probe has no time to wait for each server.
+const TIME_FOR_OTHER_ISSUERS: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct TokenTest {
@@ -39,7 +41,7 @@ pub(super) struct TokenTest {
     needs_new_token: bool,
     /// Selects the API server that issues the next token. After a miss, it is the same one.
     turn: usize,
-    has_had_token: bool,
+    admissions: Admissions,
 }
 
 #[derive(Clone, Debug)]
@@ -58,11 +60,13 @@ struct Token {
 
 impl TokenTest {
     pub(super) fn new(lifetime: Duration) -> TokenTest {
-        TokenTest { lifetime, held: VecDeque::new(), needs_new_token: false, turn: 0, has_had_token: false }
-    }
-
-    pub(super) fn expect_admission(&mut self) {
-        self.has_had_token = true;
+        TokenTest {
+            lifetime,
+            held: VecDeque::new(),
+            needs_new_token: false,
+            turn: 0,
+            admissions: Admissions::default(),
+        }
     }
 
     /// Returns `None` if defib cannot get a token for its test account.
@@ -73,10 +77,11 @@ impl TokenTest {
         let mut not_issued = Vec::new();
         let issuers = if is_due || self.needs_new_token { ready.len() } else { 0 };
         // If one server issues no token, the others show whether that is its own fault.
-        for server in ready.iter().cycle().skip(self.turn % ready.len().max(1)).take(issuers) {
+        let servers = ready.iter().cycle().skip(self.turn % ready.len().max(1)).take(issuers);
+        let started_at = Instant::now();
+        for server in servers.take_while(|_| started_at.elapsed() < TIME_FOR_OTHER_ISSUERS) {
             match self.request_token(server).await {
                 Ok(token) => {
-                    self.has_had_token = true;
                     self.held.retain(|held| held.account_uid == token.account_uid);
                     issued = Some(token);
                     break;
@@ -85,14 +90,7 @@ impl TokenTest {
                     *self = TokenTest::new(self.lifetime);
                     return None;
                 }
-                Err(outcome) => {
-                    let has_responded = !matches!(&outcome, JobOutcome::Missed(JobMiss { failure: Some(_), .. }));
-                    not_issued.push((server.0.clone(), outcome));
-                    // The probe has no time to wait for each server.
-                    if !has_responded {
-                        break;
-                    }
-                }
+                Err(outcome) => not_issued.push((server.0.clone(), outcome)),
             }
         }
         let mut outcomes = match issued.as_ref().or(self.held.back()) {
@@ -112,7 +110,7 @@ impl TokenTest {
         Some(outcomes.into_iter().map(to_result).collect())
     }
 
-    async fn request_token(&self, (node, client): &Server) -> Result<Token, JobOutcome> {
+    async fn request_token(&mut self, (node, client): &Server) -> Result<Token, JobOutcome> {
         #[derive(Deserialize)]
         struct TokenRequest {
             status: Status,
@@ -123,10 +121,10 @@ impl TokenTest {
         }
         let mut api = TestApi::new(client);
         // Unless the operator has added the test's objects, defib sends nothing but reads.
-        match api.send::<IgnoredAny>(ApiRequest::get(&replica_set_path())).await {
+        match self.admissions.load(&mut api).await {
             Err(error) if error.is_missing_or_forbidden() => return Err(JobOutcome::NotSetUp),
-            Err(error) if !self.has_had_token => {
-                return Err(JobOutcome::NotTested(format!("reading the test ReplicaSet failed ({error})")));
+            Err(error) if !self.admissions.has(Write::Token) => {
+                return Err(JobOutcome::NotTested(format!("reading the test ConfigMap failed ({error})")));
             }
             _ => {}
         }
@@ -138,10 +136,16 @@ impl TokenTest {
             let malformed = ProbeFailure::MalformedResponse("expected a JSON Web Token".to_owned());
             token.ok_or(RequestError::NoResponse(malformed.into()))
         };
-        issue.await.map_err(|error| match error {
-            error if error.is_object_missing() => JobOutcome::NotSetUp,
-            error => error.into_write_outcome("the request for a new token", self.has_had_token),
-        })
+        match issue.await {
+            Ok(token) => {
+                self.admissions.record(Write::Token, &mut api).await;
+                Ok(token)
+            }
+            Err(error) if error.is_object_missing() => Err(JobOutcome::NotSetUp),
+            Err(error) => {
+                Err(error.into_write_outcome("the request for a new token", self.admissions.has(Write::Token)))
+            }
+        }
     }
 }
 

@@ -14,7 +14,8 @@ use defib_system::timeout_clock::{StallExcludingInstant, sleep};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::api::{TestApi, config_map_path, replica_set_path};
+use super::admissions::{Admissions, Write};
+use super::api::{TestApi, config_map_path};
 use super::pending_pods::{Pod, Status};
 use super::{RequestError, Server, missed, on_each};
 use crate::client::kubernetes::{ApiRequest, ApiServerClient};
@@ -34,10 +35,7 @@ const UPDATING: &str = "updating the test ConfigMap";
 pub(super) struct WorkloadTest {
     /// Selects the API server for the next test.
     turn: usize,
-    /// A refusal counts only after the same request has been admitted. Until then, a policy may forbid the test.
-    has_scaled: bool,
-    has_updated: bool,
-    has_had_pod: bool,
+    admissions: Admissions,
 }
 
 #[derive(Deserialize)]
@@ -76,10 +74,6 @@ enum Progress {
 }
 
 impl WorkloadTest {
-    pub(super) fn expect_admission(&mut self) {
-        (self.has_scaled, self.has_updated, self.has_had_pod) = (true, true, true);
-    }
-
     /// Returns `None` if no API server lets defib read the ReplicaSet.
     pub(super) async fn run(&mut self, ready: &[Server]) -> Option<Vec<JobResult>> {
         let resets = on_each(ready, |_, client| reset(client)).await;
@@ -87,20 +81,27 @@ impl WorkloadTest {
             *self = WorkloadTest::default();
             return None;
         }
+        let is_readable = |(node, _): &&Server| !matches!(resets.get(node), Some(Reset::Unreadable(_)));
+        let mut api = ready.iter().find(is_readable).map(|(_, client)| TestApi::new(client));
+        if let Some(api) = &mut api
+            && self.admissions.load(api).await.is_ok()
+            && resets.values().any(|reset| matches!(reset, Reset::Scaled { update: Ok(()), .. }))
+        {
+            self.admissions.record(Write::Update, api).await;
+        }
         let mut results = Vec::new();
         let mut writable = Vec::new();
         for (node, reset) in resets {
             let outcome = match reset {
                 Reset::Scaled { duration, update } => {
                     writable.extend(ready.iter().find(|(name, _)| *name == node));
-                    self.has_updated |= update.is_ok();
                     match update {
                         Ok(()) => JobOutcome::Done(duration),
                         Err(error) if error.is_object_missing() => JobOutcome::NotSetUp,
-                        Err(error) => error.into_write_outcome(UPDATING, self.has_updated),
+                        Err(error) => error.into_write_outcome(UPDATING, self.admissions.has(Write::Update)),
                     }
                 }
-                Reset::NotScaled(error) => error.into_write_outcome(SCALING, self.has_scaled),
+                Reset::NotScaled(error) => error.into_write_outcome(SCALING, self.admissions.has(Write::Scale)),
                 Reset::Unreadable(error) => error.into_outcome("reading the test ReplicaSet"),
             };
             results.push(JobResult::new(Job::Write, Some(&node), outcome));
@@ -134,11 +135,15 @@ impl WorkloadTest {
             // The same server is tested again.
             Err(error) => {
                 writes.retain(|write| write.node.as_ref() != Some(node));
-                writes.push(JobResult::new(Job::Write, Some(node), error.into_write_outcome(SCALING, self.has_scaled)));
+                writes.push(JobResult::new(
+                    Job::Write,
+                    Some(node),
+                    error.into_write_outcome(SCALING, self.admissions.has(Write::Scale)),
+                ));
                 return None;
             }
             Ok(Progress::Handled { created_in, scheduling }) => {
-                self.has_had_pod = true;
+                self.admissions.record(Write::Pod, &mut api).await;
                 [JobOutcome::Done(created_in), scheduling]
             }
             Ok(Progress::NotReconciled(verb)) => [
@@ -146,7 +151,7 @@ impl WorkloadTest {
                 untested("there was no test pod"),
             ],
             Ok(Progress::Refused { reason, is_server_error }) => {
-                let is_fault = self.has_had_pod || is_server_error;
+                let is_fault = self.admissions.has(Write::Pod) || is_server_error;
                 writes.extend(is_fault.then(|| JobResult::new(Job::Write, None, missed(reason.clone()))));
                 [untested(&reason), untested(&reason)]
             }
@@ -165,7 +170,7 @@ impl WorkloadTest {
             return Ok(if is_scaled { Progress::ScaledByAnotherClient } else { Progress::NotReconciled("deleted") });
         }
         api.scale(1).await?;
-        self.has_scaled = true;
+        self.admissions.record(Write::Scale, api).await;
         let scaled_at = Instant::now();
         let pod = api.wait_for_pod(|pod| pod.is_some()).await?;
         let created_in = scaled_at.elapsed();
@@ -191,6 +196,10 @@ impl WorkloadTest {
         };
         Ok(Progress::Handled { created_in, scheduling })
     }
+}
+
+fn replica_set_path() -> String {
+    format!("/apis/apps/v1/namespaces/{JOB_OBJECT_NAME}/replicasets/{JOB_OBJECT_NAME}")
 }
 
 async fn reset(client: Arc<ApiServerClient>) -> Reset {

@@ -15,7 +15,7 @@ use crate::time::debounce::DebounceTiming;
 pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "service-account-keys-differ",
     description: "the API server has other service account keys than the other API servers, or all keys were \
-                  replaced at once within the last hour. Valid tokens are rejected with status 401",
+                  replaced at once within a token's lifetime. Valid tokens are rejected with status 401",
     title: "the service account keys on {node} do not match",
     past_title: "the service account keys on {node} did not match",
     component: Component::ApiserverRequests,

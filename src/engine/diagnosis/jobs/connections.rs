@@ -108,7 +108,7 @@ impl Server {
         let ProbeFailure::Tls { fault, .. } = failure else { return false };
         let files = view.node_probe_data::<NodeConsistency>(node);
         let has_invalid_file = files.is_ok_and(|files| !files.invalid_certificates.is_empty());
-        !has_invalid_file && (*fault != TlsFault::Other || !self.endpoint.is_trusted_on_any_node(view))
+        !self.endpoint.is_trusted_on_any_node(view) || *fault != TlsFault::Other && !has_invalid_file
     }
 
     /// Says whether the node or the path to it is more likely at fault.

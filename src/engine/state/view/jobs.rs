@@ -45,7 +45,7 @@ impl<'a> ClusterView<'a> {
         let Some(ProbeData::ControlPlaneObjects(objects)) = lookup.probe_data() else {
             let ready_since = self.observations.probe_history.apiserver_ready_since(node);
             let is_awaited = lookup.failure().is_some() || matches!(lookup, ProbeLookup::NoResultYet);
-            return is_awaited.then(|| self.now.duration_since(ready_since.unwrap_or(self.now)));
+            return ready_since.filter(|_| is_awaited).map(|since| self.now.duration_since(since));
         };
         let pod = objects.kubelets.get(node)?.mirror_pods.iter().find(|pod| pod.name == APISERVER_POD_NAME)?;
         Some(pod.running_for? + lookup.request_age(self.now))
