@@ -241,7 +241,7 @@ async fn respond(request: Request<Incoming>, node_id: MockNodeId, state: Arc<Ser
         }
         "/apis" => plain(Bytes::from_static(br#"{"items":[]}"#)),
         // The optional job checks are not set up.
-        path if path.starts_with("/apis/apps/") => error(StatusCode::FORBIDDEN, b"forbidden"),
+        path if path.contains("/namespaces/defib-job-check/") => error(StatusCode::FORBIDDEN, b"forbidden"),
         _ if !is_grpc => plain(Bytes::from_static(APISERVER_VERSION_RESPONSE)),
         _ => {
             let request = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
