@@ -209,16 +209,6 @@ impl RequestError {
         self.is_object_missing() || matches!(self, RequestError::Refused(403, _))
     }
 
-    /// A refusal is a miss only after the same write has been admitted. Until then, a policy may forbid the test.
-    fn into_write_outcome(self, request: &str, was_admitted: bool) -> JobOutcome {
-        match self {
-            RequestError::Refused(400 | 403 | 422, _) if !was_admitted => {
-                JobOutcome::NotTested(format!("a policy refuses {request} ({self})"))
-            }
-            error => error.into_outcome(request),
-        }
-    }
-
     /// `request` is the subject of the clause. A failure of defib itself says nothing about the job.
     fn into_outcome(self, request: &str) -> JobOutcome {
         let detail = format!("{request} failed ({self})");

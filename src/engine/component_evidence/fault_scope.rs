@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::diagnosis::component_programs::{dependencies, own_programs};
-use crate::diagnosis::{self, Component, FailureMode, ObservedNodeCondition};
+use crate::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, RuleTag};
 use crate::finding::{FindingKey, Severity, StackLayer};
 use crate::interface::status::{ClusterStatus, Finding};
+use crate::observation::NodeName;
 use crate::observation::NodeProgram::{self, Etcd, K3s};
-use crate::observation::{Job, NodeName};
 use crate::time::UnixMs;
 
 /// A fault that defib finds this soon after its own start may be much older.
@@ -49,10 +49,7 @@ impl FaultScope {
         if component.spec().layer <= StackLayer::Host {
             return None;
         }
-        // Only a program that runs and responds is tested, so those that start it have done their part.
-        let is_job_test = Job::ALL
-            .iter()
-            .any(|job| *job != Job::AcceptClients && rule.stops_job(*job) && rule.probe_kinds.contains(&job.probe()));
+        let is_running = rule.has_tag(RuleTag::ProgramResponds);
         let failures = || status.findings.iter().filter(|finding| finding.severity.is_outage_or_degraded());
         let affects = |key: &FindingKey, node: &NodeName| key.subject.node().is_none_or(|subject| subject == node);
         let predates_monitoring = began_at <= monitored_since.later_by(STARTUP_PERIOD);
@@ -76,7 +73,7 @@ impl FaultScope {
             if keys.any(|key| key.rule_name == root.rule_name && affects(key, node)) {
                 scope.failing_nodes.insert(node.clone());
                 scope.add_logs(node, own_programs(component), LogRelevance::RootCause);
-                scope.add_logs(node, dependencies(component).filter(|_| !is_job_test), LogRelevance::Dependency);
+                scope.add_logs(node, dependencies(component).filter(|_| !is_running), LogRelevance::Dependency);
                 for finding in failures().filter(|finding| affects(&finding.key, node)) {
                     scope.add_logs(node, programs_of(finding), LogRelevance::Affected);
                 }

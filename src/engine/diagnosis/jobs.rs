@@ -29,7 +29,7 @@ pub(crate) static TOKENS_RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverRequests,
     failure_mode: FailureMode::Unresponsive,
     severity: Severity::Degraded(NodeImpact::FailsSomeRequests),
-    tags: &[RuleTag::FailsJob(Job::AcceptTokens), RuleTag::Label("rejects tokens")],
+    tags: &[RuleTag::FailsJob(Job::AcceptTokens), RuleTag::ProgramResponds, RuleTag::Label("rejects tokens")],
     probe_kinds: &[ProbeKind::TokenJob, ProbeKind::NodeConsistency, ProbeKind::Apiserver],
     debounce_timing: REFUSAL_DEBOUNCE_TIMING,
     thresholds: &[&TOKEN_LIFETIME],
@@ -62,6 +62,7 @@ pub(crate) static WRITES_RULE: DiagnosisRule = DiagnosisRule {
     severity: Severity::Degraded(NodeImpact::FailsSomeRequests),
     tags: &[
         RuleTag::FailsJob(Job::Write),
+        RuleTag::ProgramResponds,
         RuleTag::PluralTitle(
             "writes through the API servers on {node} are failing",
             "writes through the API servers on {node} were failing",
@@ -82,7 +83,7 @@ pub(crate) static APIS_RULE: DiagnosisRule = DiagnosisRule {
     component: Component::ApiserverRequests,
     failure_mode: FailureMode::SymptomOfOtherFault,
     severity: Severity::Risk,
-    tags: &[RuleTag::FailsJob(Job::ServeApis), RuleTag::Label("API unavailable")],
+    tags: &[RuleTag::FailsJob(Job::ServeApis), RuleTag::ProgramResponds, RuleTag::Label("API unavailable")],
     probe_kinds: &[ProbeKind::ClientJobs, ProbeKind::Apiserver],
     // Longer than a restart of the API's server.
     debounce_timing: DebounceTiming::open_after_ms(45_000),
@@ -102,6 +103,7 @@ pub(crate) static RECONCILE_RULE: DiagnosisRule = DiagnosisRule {
     tags: &[
         RuleTag::Outage(OutageImpact::NoControllers, ""),
         RuleTag::FailsJob(Job::Reconcile),
+        RuleTag::ProgramResponds,
         RuleTag::Label("not working"),
     ],
     probe_kinds: &[ProbeKind::WorkloadJobs, ProbeKind::Apiserver],
@@ -122,6 +124,7 @@ pub(crate) static SCHEDULE_RULE: DiagnosisRule = DiagnosisRule {
     tags: &[
         RuleTag::Outage(OutageImpact::NoScheduling, ""),
         RuleTag::FailsJob(Job::Schedule),
+        RuleTag::ProgramResponds,
         RuleTag::Label("not working"),
     ],
     probe_kinds: &[ProbeKind::WorkloadJobs, ProbeKind::Apiserver],
@@ -157,7 +160,8 @@ fn assess(view: &ClusterView<'_>, job: Job, node: Option<&NodeName>, finding_was
 fn assess_apis(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let mut verdict = assess(view, Job::ServeApis, None, finding_was_open).keep_pending_if(false);
     if let (RuleVerdict::Raised(evidence), Some((results, _))) = (&mut verdict, view.job_results(Job::ServeApis)) {
-        let nodes = Vec::from_iter(results.filter_map(|result| result.miss().and(result.node.as_ref())));
+        let has_stale_group = |result: &&JobResult| result.miss().is_some_and(|miss| miss.failure.is_none());
+        let nodes = Vec::from_iter(results.filter(has_stale_group).filter_map(|result| result.node.as_ref()));
         if !nodes.is_empty() && was_done(view, Job::ServeApis) {
             evidence.text += &format!(". This affects only {}, so check the network there", join_with_and(&nodes));
         }
@@ -184,7 +188,7 @@ fn assess_replaced_token_flags(view: &ClusterView<'_>, node: &NodeName) -> RuleV
     let lifetime = view.threshold_duration(&TOKEN_LIFETIME);
     let replaced = |node| {
         view.observations.node_baselines.get(node)?.token_replacements().find(|(_, replacement)| {
-            view.now < replacement.at + lifetime
+            replacement.is_recent(view.now, lifetime)
                 && (replacement.is_revert(lifetime) || !was_done(view, Job::AcceptTokens))
         })
     };

@@ -107,6 +107,8 @@ pub enum RuleTag {
     LastResort,
     /// The finding means that this job fails.
     FailsJob(Job),
+    /// The faulty program runs and responds, so the programs that start it have done their part.
+    ProgramResponds,
     /// What runs out, in the order in which to look for the largest consumers. Memory and disks need no tag.
     RunsOutOf(&'static [ConsumedResource]),
 }

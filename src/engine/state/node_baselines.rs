@@ -51,6 +51,11 @@ impl AcceptedValues {
 }
 
 impl Replacement {
+    /// Whether a pod may still have a token from before it.
+    pub(crate) fn is_recent(&self, now: MonotonicTime, token_lifetime: Duration) -> bool {
+        now < self.at + token_lifetime
+    }
+
     /// Whether it harms only the pods that got a token since the change that it undid.
     pub(crate) fn is_revert(&self, token_lifetime: Duration) -> bool {
         self.undid_change_after.is_some_and(|duration| duration < token_lifetime)

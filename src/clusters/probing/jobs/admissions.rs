@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use defib_engine::observation::JobOutcome;
 use serde_json::{Value, json};
 
 use super::RequestError;
@@ -19,6 +20,15 @@ pub(super) enum Write {
 
 impl Write {
     const ALL: [Write; 4] = [Write::Scale, Write::Update, Write::Pod, Write::Token];
+
+    fn request(self) -> &'static str {
+        match self {
+            Write::Scale => "scaling the test ReplicaSet",
+            Write::Update => "updating the test ConfigMap",
+            Write::Pod => "creating the test pod",
+            Write::Token => "the request for a new token",
+        }
+    }
 
     fn annotation(self) -> &'static str {
         match self {
@@ -38,14 +48,27 @@ pub(super) struct Admissions {
 
 impl Admissions {
     pub(super) async fn load(&mut self, api: &mut TestApi<'_>) -> Result<(), RequestError> {
-        let object = api.send::<Value>(ApiRequest::get(&config_map_path())).await?;
-        let metadata = &object["metadata"];
+        self.read(&api.send(ApiRequest::get(&config_map_path())).await?);
+        Ok(())
+    }
+
+    pub(super) fn read(&mut self, config_map: &Value) {
+        let metadata = &config_map["metadata"];
         if self.config_map_uid != metadata["uid"] {
             *self = Admissions { config_map_uid: metadata["uid"].clone(), admitted: BTreeSet::new() };
         }
         let is_noted = |write: &Write| metadata["annotations"][write.annotation()] == "true";
         self.admitted.extend(Write::ALL.into_iter().filter(is_noted));
-        Ok(())
+    }
+
+    /// A refusal is a miss only after the same write has been admitted. Until then, a policy may forbid the test.
+    pub(super) fn judge(&self, write: Write, error: RequestError) -> JobOutcome {
+        match error {
+            RequestError::Refused(400 | 403 | 422, _) if !self.has(write) => {
+                JobOutcome::NotTested(format!("a policy refuses {} ({error})", write.request()))
+            }
+            error => error.into_outcome(write.request()),
+        }
     }
 
     pub(super) fn has(&self, write: Write) -> bool {

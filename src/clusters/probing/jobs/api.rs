@@ -2,7 +2,7 @@
 
 use defib_system::timeout_clock::StallExcludingInstant;
 use hyper::Method;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{REQUEST_TIMEOUT, RequestError, parse_object};
@@ -27,10 +27,10 @@ impl TestApi<'_> {
         parse_object(&self.0.send(request).await?)
     }
 
-    pub(super) async fn patch(&mut self, path: &str, patch: Value) -> Result<(), RequestError> {
+    pub(super) async fn patch(&mut self, path: &str, patch: Value) -> Result<Value, RequestError> {
         let body = patch.to_string().into_bytes();
         let content_type = "application/merge-patch+json";
         let request = ApiRequest { method: Method::PATCH, content_type, body, ..ApiRequest::get(path) };
-        self.send::<IgnoredAny>(request).await.map(drop)
+        self.send(request).await
     }
 }

@@ -76,7 +76,7 @@ impl Api {
             _ if request.uri.path().contains("/configmaps/") => match (request.method.as_str(), request.uri.query()) {
                 ("GET", _) => (200, self.config_map.clone()),
                 _ if self.rejects_updates => (422, json!({ "message": "no params found" })),
-                (_, Some("dryRun=All")) => (200, json!({})),
+                (_, Some("dryRun=All")) => (200, self.config_map.clone()),
                 _ => {
                     let patch: Value = serde_json::from_slice(body).unwrap();
                     for (key, value) in patch["metadata"]["annotations"].as_object().unwrap() {

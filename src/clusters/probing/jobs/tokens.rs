@@ -17,7 +17,6 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderValue};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::admissions::{Admissions, Write};
@@ -111,14 +110,6 @@ impl TokenTest {
     }
 
     async fn request_token(&mut self, (node, client): &Server) -> Result<Token, JobOutcome> {
-        #[derive(Deserialize)]
-        struct TokenRequest {
-            status: Status,
-        }
-        #[derive(Deserialize)]
-        struct Status {
-            token: String,
-        }
         let mut api = TestApi::new(client);
         // Unless the operator has added the test's objects, defib sends nothing but reads.
         match self.admissions.load(&mut api).await {
@@ -128,25 +119,24 @@ impl TokenTest {
             }
             _ => {}
         }
-        let path = format!("/api/v1/namespaces/{JOB_OBJECT_NAME}/serviceaccounts/{JOB_OBJECT_NAME}/token");
-        let body = json!({ "spec": { "expirationSeconds": self.lifetime.as_secs() } }).to_string().into_bytes();
-        let issue = async {
-            let request = ApiRequest { method: Method::POST, body, ..ApiRequest::get(&path) };
-            let token = Token::parse(&api.send::<TokenRequest>(request).await?.status.token, node);
-            let malformed = ProbeFailure::MalformedResponse("expected a JSON Web Token".to_owned());
-            token.ok_or(RequestError::NoResponse(malformed.into()))
-        };
-        match issue.await {
+        match issue_token(&mut api, node, self.lifetime).await {
             Ok(token) => {
                 self.admissions.record(Write::Token, &mut api).await;
                 Ok(token)
             }
             Err(error) if error.is_object_missing() => Err(JobOutcome::NotSetUp),
-            Err(error) => {
-                Err(error.into_write_outcome("the request for a new token", self.admissions.has(Write::Token)))
-            }
+            Err(error) => Err(self.admissions.judge(Write::Token, error)),
         }
     }
+}
+
+async fn issue_token(api: &mut TestApi<'_>, node: &NodeName, lifetime: Duration) -> Result<Token, RequestError> {
+    let path = format!("/api/v1/namespaces/{JOB_OBJECT_NAME}/serviceaccounts/{JOB_OBJECT_NAME}/token");
+    let body = json!({ "spec": { "expirationSeconds": lifetime.as_secs() } }).to_string().into_bytes();
+    let response: Value = api.send(ApiRequest { method: Method::POST, body, ..ApiRequest::get(&path) }).await?;
+    let token = response["status"]["token"].as_str().and_then(|token| Token::parse(token, node));
+    let malformed = ProbeFailure::MalformedResponse("expected a JSON Web Token".to_owned());
+    token.ok_or(RequestError::NoResponse(malformed.into()))
 }
 
 async fn present(client: Arc<ApiServerClient>, oldest: Token, newest: Token) -> JobOutcome {

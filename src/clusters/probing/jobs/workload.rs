@@ -4,6 +4,7 @@
 //! admission, and removes a pod that an earlier process has left. A policy for all resources does not cover `scale`,
 //! so each server also gets the dry run of an ordinary update. The servers take turns at the rest.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use defib_engine::time::HumanDuration;
 use defib_node_logs::parsers::secrets::mask_secrets_and_shorten;
 use defib_system::timeout_clock::{StallExcludingInstant, sleep};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::admissions::{Admissions, Write};
 use super::api::{TestApi, config_map_path};
@@ -28,8 +29,6 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How an API server begins its message for status 500, as when a webhook is down. No policy causes that.
 const SERVER_ERROR_PHRASE: &str = "Internal error occurred";
-const SCALING: &str = "scaling the test ReplicaSet";
-const UPDATING: &str = "updating the test ConfigMap";
 
 #[derive(Debug, Default)]
 pub(super) struct WorkloadTest {
@@ -51,11 +50,11 @@ struct Spec {
     replicas: u64,
 }
 
-/// The first requests to one server.
+/// The first requests to one server. The dry run of an update returns the ConfigMap.
 enum Reset {
     Unreadable(RequestError),
     NotScaled(RequestError),
-    Scaled { duration: Duration, update: Result<(), RequestError> },
+    Scaled { duration: Duration, update: Result<Value, RequestError> },
 }
 
 /// How far the control plane got with the pod.
@@ -81,14 +80,7 @@ impl WorkloadTest {
             *self = WorkloadTest::default();
             return None;
         }
-        let is_readable = |(node, _): &&Server| !matches!(resets.get(node), Some(Reset::Unreadable(_)));
-        let mut api = ready.iter().find(is_readable).map(|(_, client)| TestApi::new(client));
-        if let Some(api) = &mut api
-            && self.admissions.load(api).await.is_ok()
-            && resets.values().any(|reset| matches!(reset, Reset::Scaled { update: Ok(()), .. }))
-        {
-            self.admissions.record(Write::Update, api).await;
-        }
+        self.refresh_admissions(ready, &resets).await;
         let mut results = Vec::new();
         let mut writable = Vec::new();
         for (node, reset) in resets {
@@ -96,12 +88,12 @@ impl WorkloadTest {
                 Reset::Scaled { duration, update } => {
                     writable.extend(ready.iter().find(|(name, _)| *name == node));
                     match update {
-                        Ok(()) => JobOutcome::Done(duration),
+                        Ok(_) => JobOutcome::Done(duration),
                         Err(error) if error.is_object_missing() => JobOutcome::NotSetUp,
-                        Err(error) => error.into_write_outcome(UPDATING, self.admissions.has(Write::Update)),
+                        Err(error) => self.admissions.judge(Write::Update, error),
                     }
                 }
-                Reset::NotScaled(error) => error.into_write_outcome(SCALING, self.admissions.has(Write::Scale)),
+                Reset::NotScaled(error) => self.admissions.judge(Write::Scale, error),
                 Reset::Unreadable(error) => error.into_outcome("reading the test ReplicaSet"),
             };
             results.push(JobResult::new(Job::Write, Some(&node), outcome));
@@ -117,6 +109,21 @@ impl WorkloadTest {
             JobResult::new(Job::Schedule, None, scheduling),
         ]);
         Some(results)
+    }
+
+    async fn refresh_admissions(&mut self, ready: &[Server], resets: &BTreeMap<NodeName, Reset>) {
+        for (node, client) in ready {
+            if let Some(Reset::Scaled { update: Ok(config_map), .. }) = resets.get(node) {
+                self.admissions.read(config_map);
+                return self.admissions.record(Write::Update, &mut TestApi::new(client)).await;
+            }
+        }
+        let is_readable = |(node, _): &&Server| !matches!(resets.get(node), Some(Reset::Unreadable(_)));
+        if let Some((_, client)) = ready.iter().find(is_readable)
+            && let Err(error) = self.admissions.load(&mut TestApi::new(client)).await
+        {
+            tracing::debug!(%error, "cannot read the test ConfigMap");
+        }
     }
 
     /// Returns the outcomes of reconciling and scheduling. A failed request goes to `writes` instead.
@@ -135,11 +142,7 @@ impl WorkloadTest {
             // The same server is tested again.
             Err(error) => {
                 writes.retain(|write| write.node.as_ref() != Some(node));
-                writes.push(JobResult::new(
-                    Job::Write,
-                    Some(node),
-                    error.into_write_outcome(SCALING, self.admissions.has(Write::Scale)),
-                ));
+                writes.push(JobResult::new(Job::Write, Some(node), self.admissions.judge(Write::Scale, error)));
                 return None;
             }
             Ok(Progress::Handled { created_in, scheduling }) => {
@@ -220,10 +223,10 @@ impl TestApi<'_> {
     }
 
     async fn scale(&mut self, replicas: u8) -> Result<(), RequestError> {
-        self.patch(&(replica_set_path() + "/scale"), json!({ "spec": { "replicas": replicas } })).await
+        self.patch(&(replica_set_path() + "/scale"), json!({ "spec": { "replicas": replicas } })).await.map(drop)
     }
 
-    async fn rehearse_update(&mut self) -> Result<(), RequestError> {
+    async fn rehearse_update(&mut self) -> Result<Value, RequestError> {
         self.patch(&(config_map_path() + "?dryRun=All"), json!({})).await
     }
 

@@ -49,7 +49,8 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let has_replaced_keys = |node: &NodeName| {
         let past = view.observations.node_baselines.get(node).map(|past| &past.service_account_keys);
         let replacement = past.and_then(AcceptedValues::last_replacement);
-        replacement.is_some_and(|replacement| view.now < replacement.at + lifetime && !replacement.is_revert(lifetime))
+        replacement
+            .is_some_and(|replacement| replacement.is_recent(view.now, lifetime) && !replacement.is_revert(lifetime))
     };
     let others = nodes_outvoting(node, all.clone());
     // Of two nodes that disagree, the one that has changed is at fault.

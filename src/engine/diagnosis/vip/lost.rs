@@ -42,7 +42,9 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         Some(failure) if failure.is_unusable_response() => {
             if any_apiserver_has_same_failure(view, failure) {
                 // A load balancer also forwards to the servers that work, so the fault is only that node's.
-                if view.endpoint_is_load_balancer() && view.apiserver_nodes().any(|node| view.is_apiserver_ready(node))
+                if matches!(failure, ProbeFailure::Tls { .. })
+                    && view.endpoint_is_load_balancer()
+                    && view.apiserver_nodes().any(|node| view.is_apiserver_ready(node))
                 {
                     return RuleVerdict::ConditionAbsent;
                 }
