@@ -140,7 +140,8 @@ impl SimNodeMetrics {
         match tokens {
             ["fsync", latency] => self.fsync.set_latency(parse_duration(latency)?, now),
             ["commit", latency] => self.commit.set_latency(parse_duration(latency)?, now),
-            ["heartbeats", "late", "1/s"] => self.late_heartbeats.set_rate(1.0, now),
+            // etcd counts each once for each of the two followers.
+            ["heartbeats", "late", "1/s"] => self.late_heartbeats.set_rate(2.0, now),
             ["messages", "fail", "1/s"] => self.failed_sends.set_rate(1.0, now),
             ["messages", "arrive"] => self.failed_sends.set_rate(0.0, now),
             ["hears", "nothing", "from", node] => self.stalled_peer_id = Some(parse_member_id(node)?),

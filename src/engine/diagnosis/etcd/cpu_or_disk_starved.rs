@@ -55,6 +55,9 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
             reason!("etcd does not report heartbeat or peer metrics"),
         ));
     };
+    // etcd counts a late heartbeat once for each follower.
+    let followers = view.etcd_nodes().count().saturating_sub(1).max(1);
+    let late_count = (late_count / followers as f64).ceil();
     let limit = view.threshold_value(&LATE_HEARTBEATS);
     let current_limit = if finding_was_open { 1.0 } else { limit };
     if late_count < current_limit || send_failures > 0.0 {
