@@ -268,7 +268,7 @@ impl EvidenceTracker {
                     |at: MonotonicTime| (at + DELAY_AFTER_EVENT).max(requested_at + MIN_INTERVAL_AFTER_EVENT);
                 now >= self.next_request_at(node, requested_at)
                     || event_at.is_some_and(|at| now >= after_event(at))
-                    || next_request_for_denials(store, node, requested_at, now).is_some_and(|at| now >= at)
+                    || next_request_for_denials(store, node, requested_at).is_some_and(|at| now >= at)
             }
         };
         if is_due {
@@ -290,15 +290,15 @@ impl EvidenceTracker {
     }
 }
 
-/// Only the logs show whose requests the API servers deny. Returns `None` if they seem to deny none.
+/// Only the logs show whose requests the API servers deny. Returns `None` if they seem to have stopped.
 fn next_request_for_denials(
     store: &ObservationStore,
     node: &NodeName,
     requested_at: MonotonicTime,
-    now: MonotonicTime,
 ) -> Option<MonotonicTime> {
+    let counted_since = store.denials.onset_if_counted_after(requested_at);
     let replacements = store.node_baselines.get(node).into_iter().flat_map(NodeBaseline::token_replacements);
-    let since = replacements.map(|(_, replacement)| replacement.at).chain(store.denials.counted_since(now)).max()?;
+    let since = replacements.map(|(_, replacement)| replacement.at).chain(counted_since).max()?;
     let since = since.max(store.containers_changed_at.unwrap_or_default());
     Some(requested_at + requested_at.duration_since(since).max(MIN_INTERVAL_DURING_DENIALS))
 }
@@ -338,6 +338,26 @@ mod tests {
                 .is_some()
         });
         assert_eq!(Vec::from_iter(requests), [0, 1, 31, 61, 91]);
+    }
+
+    #[test]
+    fn logs_are_read_only_while_denials_continue() {
+        let requests_with_denials_until = |last_second: u64| {
+            let mut store = ObservationStore::default();
+            let services = ProbeOutcome::Succeeded(ProbeKind::NodeServices.empty_probe_data());
+            store.observe(node_observation("cp1", ProbeKind::NodeServices, MonotonicTime(0), services));
+            let mut tracker = EvidenceTracker::default();
+            Vec::from_iter((0..600).filter(|second| {
+                let now = MonotonicTime(second * 1_000);
+                if second % 60 == 0 && (60..=last_second).contains(second) {
+                    store.denials.record_count(12, now);
+                }
+                tracker.take_due_report_request(&"cp1".to_owned(), &store, now)
+            }))
+        };
+        // As after one `defib check` with a narrow role.
+        assert_eq!(requests_with_denials_until(60), [0, 60]);
+        assert_eq!(requests_with_denials_until(600), [0, 60, 120, 180, 300, 540]);
     }
 
     #[test]

@@ -48,9 +48,10 @@ impl Denials {
         self.logged.insert(node.clone(), report.logs.iter().filter_map(newest).collect());
     }
 
-    pub(super) fn record_count(&mut self, denied_requests: u64, at: MonotonicTime) {
+    pub(crate) fn record_count(&mut self, denied_requests: u64, at: MonotonicTime) {
         if denied_requests >= MIN_DENIED_REQUESTS {
-            self.counted = Some((self.counted_since(at).unwrap_or(at), at));
+            let ongoing = self.counted.filter(|(_, last_at)| at < *last_at + MIN_PAUSE);
+            self.counted = Some((ongoing.map_or(at, |(first_at, _)| first_at), at));
         }
     }
 
@@ -58,8 +59,8 @@ impl Denials {
         self.logged.get(node)?.iter().find(|denial| denial.program == program)
     }
 
-    /// Returns since when the API servers have been denying requests, unless they have stopped.
-    pub(crate) fn counted_since(&self, now: MonotonicTime) -> Option<MonotonicTime> {
-        self.counted.filter(|(_, last_at)| now < *last_at + MIN_PAUSE).map(|(first_at, _)| first_at)
+    /// Returns since when the API servers have been denying requests, unless they have denied none after `time`.
+    pub(crate) fn onset_if_counted_after(&self, time: MonotonicTime) -> Option<MonotonicTime> {
+        self.counted.filter(|(_, last_at)| *last_at > time).map(|(first_at, _)| first_at)
     }
 }
