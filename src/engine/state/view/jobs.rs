@@ -27,7 +27,7 @@ impl<'a> ClusterView<'a> {
 
     /// Returns the authorization error that a program keeps logging, unless the start of an API server explains it.
     pub(crate) fn repeated_denial(&self, node: &NodeName, program: NodeProgram) -> Option<&'a RepeatedDenial> {
-        let denial = self.observations.denials.logged_by(node, program)?;
+        let denial = self.observations.denials.logged_by(node, program).filter(|_| self.is_apiserver_ready(node))?;
         let age = denial.last_logged_at.age_at(self.now);
         let had_settled = |server: &NodeName| {
             self.apiserver_uptime(server).is_none_or(|uptime| uptime >= age + SETTLING_TIME_AFTER_START)
