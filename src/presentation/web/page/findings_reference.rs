@@ -3,8 +3,6 @@
 //!
 //! A *stack layer* is a level of the control plane, such as the machine, etcd or the VIP.
 
-use std::collections::BTreeSet;
-
 use defib_advice::{TemplateVars, steps_of_rule};
 use defib_engine::diagnosis::{self, ClusterEnvironment, DiagnosisRule, RuleTag};
 use defib_engine::finding::StackLayer;
@@ -30,17 +28,6 @@ pub(in super::super) fn render_findings_reference(clusters: &[ClusterSummary], t
         div.finding-list { @for rule in &rules { (finding_card(rule, clusters)) } }
     };
     layout::render_page("findings", clusters, None, timestamps, None, &main)
-}
-
-/// Returns the labels of the layers with a possible cause, in the rule's component or in one that it depends on. The
-/// status names the actual cause, and links to all possible ones would crowd the page.
-fn cause_layers(rule: &DiagnosisRule) -> Vec<&'static str> {
-    let is_adjacent = |component| {
-        component == rule.component
-            || rule.component.spec().dependencies.iter().any(|(_, required)| required.contains(&component))
-    };
-    let causes = diagnosis::causal_map::possible_causes(rule).filter(|(cause, _)| is_adjacent(cause.component));
-    BTreeSet::from_iter(causes.map(|(cause, _)| cause.layer())).into_iter().map(StackLayer::label).collect()
 }
 
 /// Returns the rule's steps for each cluster on which the finding can open. Clusters with the same steps are grouped.
@@ -85,7 +72,6 @@ fn step_list(groups: &[(Vec<String>, Vec<&str>)], cluster_count: usize) -> Marku
 }
 
 fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
-    let layers = cause_layers(rule).join(", ");
     let groups = steps_by_cluster(rule, clusters);
     html! {
         div id=(rule.name) {
@@ -99,8 +85,6 @@ fn finding_card(rule: &DiagnosisRule, clusters: &[ClusterSummary]) -> Markup {
             (step_list(&groups, clusters.len()))
             @if groups.is_empty() && !rule.can_open_in(ClusterEnvironment::default()) {
                 small { "Requires " (requirement(rule)) "." }
-            } @else if !layers.is_empty() {
-                small { "Causes: " (layers) }
             }
         }
     }
