@@ -23,7 +23,7 @@ RUN_TESTS := target/debug/defib-test
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
   test-programs test lab-test-setup test-lab faults ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
-  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other backups etcd-versions lab-programs \
+  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other kube-vip backups etcd-versions lab-programs \
   kills bench bench-tools simulate fuzz mutants clean
 
 help: ## list the targets
@@ -95,14 +95,14 @@ test-lab: lab-test-setup ## run all tests on real components; requires root and 
 	@$(MAKE) test-programs TIER=lab
 	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
-faults: lab-test-setup ## play the fault library on real kubeadm and Talos (ONLY=TEXT selects by name, JOBS=n labs at once, KEEP=1 keeps them)
+faults: lab-test-setup ## play the fault library on real kubeadm and Talos (ONLY=TEXT selects by name, JOBS=n labs at once, KEEP=1 keeps them, KUBE_VIP=FILE adds those of kube-vip)
 	@E2E_CASE=fault_library::play_selected $(TEST) --test e2e $(AS_ROOT)
 
 ci: ## run every check that a change must pass; requires root and Go
 	$(SUDO) env "PATH=$$PATH" .ci/run
 
 # .github/workflows/nightly.yaml lists the same parts.
-PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other backups etcd-versions faults bench
+PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other kube-vip backups etcd-versions faults bench
 NIGHTLY_SETTINGS_kills := KILLS=100
 NIGHTLY_SETTINGS_simulate := SEEDS=3000
 NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
@@ -226,6 +226,10 @@ kubeadm-repairs:
 	@$(MAKE) kubeadm ONLY=re
 kubeadm-other:
 	@$(MAKE) kubeadm SKIP=re
+
+kube-vip: lab-programs ## test the repairs with real kube-vip (KUBE_VIP=FILE names an existing binary)
+	@deploy/setup.sh kubeadm
+	$(if $(KUBE_VIP),$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 kube_vip::$(ONLY),@echo "NOT RUN: it needs KUBE_VIP=FILE")
 
 backups: lab-programs ## test backups with failures and 2 GB, and restores on real Talos; takes half an hour and requires micromamba
 	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 backups:: talos_restore::

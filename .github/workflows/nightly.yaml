@@ -31,6 +31,7 @@ jobs:
           - repairs
           - kubeadm-repairs
           - kubeadm-other
+          - kube-vip
           - backups
           - etcd-versions
           - faults

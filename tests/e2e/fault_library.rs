@@ -19,7 +19,7 @@ use defib_lab::layout::LAB_NAME_VAR;
 use player::PlayError;
 
 use crate::CASE_NAME_VAR;
-use crate::kubeadm::HostState;
+use crate::kubeadm::{HostState, kube_vip};
 use crate::lab_pool::numbered_lab_name;
 use crate::teardown::leftover_lab_resources;
 
@@ -33,7 +33,9 @@ const MAX_JOBS: usize = 8;
 
 pub(crate) fn play_selected() {
     let library = load_library();
-    let faults = select(&library, &std::env::var("ONLY").unwrap_or_default());
+    let selected = select(&library, &std::env::var("ONLY").unwrap_or_default()).into_iter();
+    let (faults, not_run): (Vec<_>, Vec<_>) =
+        selected.partition(|fault| fault.lab != LabKind::KubeVip || kube_vip::binary().is_some());
     if let Ok(number) = std::env::var(WORKER_VAR) {
         return work(&faults, number.parse().unwrap());
     }
@@ -51,6 +53,9 @@ pub(crate) fn play_selected() {
     let workers = Vec::from_iter((1..=jobs).map(spawn_worker));
     let exits = Vec::from_iter(workers.into_iter().map(|mut worker| worker.wait().unwrap()));
     let has_passed = print_table(&library, &faults) && exits.iter().all(ExitStatus::success);
+    for fault in not_run {
+        println!("NOT RUN {}: it needs {}=FILE, a kube-vip binary", fault.name, kube_vip::BINARY_VAR);
+    }
     if !keeps_labs() {
         host.assert_unchanged();
     }

@@ -19,6 +19,7 @@ mod gone_members;
 mod host_state;
 mod job_checks;
 mod kine;
+pub(crate) mod kube_vip;
 mod maintenance_gate;
 mod recover_on_terminal;
 mod setup;
@@ -103,8 +104,8 @@ fn install_repair_and_uninstall(cluster: &KubeadmCluster, daemon: &mut DaemonPro
 }
 
 /// Starts a cluster for the fault library, which removes it.
-pub(crate) fn start_with_every_playbook_allowed() -> defib_lab::Lab {
-    let cluster = KubeadmCluster::start(DEFAULT_KUBERNETES_VERSION);
+pub(crate) fn start_with_every_playbook_allowed(kube_vip: Option<&std::path::Path>) -> defib_lab::Lab {
+    let cluster = KubeadmCluster::start(DEFAULT_KUBERNETES_VERSION, kube_vip);
     setup::init_creates_read_only_credential(&cluster);
     ssh_setup::install(&cluster);
     ssh_repairs::allow_every_playbook(&cluster);
@@ -416,6 +417,13 @@ pub(crate) fn renews_certificates() {
             ssh_certificates::renews_after_expiry(cluster, round);
         }
         ssh_certificates::renews_before_expiry(cluster);
+    });
+}
+
+pub(crate) fn renews_certificates_under_load() {
+    run_with_ssh_access(DEFAULT_KUBERNETES_VERSION, |cluster| {
+        ssh_repairs::allow_every_playbook(cluster);
+        ssh_certificates::renews_under_load(cluster);
     });
 }
 

@@ -39,7 +39,7 @@ impl FaultCluster {
     /// Reuses a lab of this kind that `KEEP=1` has left running. Any other user's lab is left alone.
     pub(super) fn reuse_or_start(kind: LabKind) -> FaultCluster {
         let home_in = |lab: &Lab| match kind {
-            LabKind::Kubeadm => kubeadm::home_dir(lab),
+            LabKind::Kubeadm | LabKind::KubeVip => kubeadm::home_dir(lab),
             LabKind::Talos => lab.layout().run_dir().to_owned(),
         };
         if let Ok(lab) = Lab::attach() {
@@ -51,7 +51,8 @@ impl FaultCluster {
         }
         println!("starting the {} lab", kind.name());
         let lab = super::tear_down_lab_on_panic(|| match kind {
-            LabKind::Kubeadm => kubeadm::start_with_every_playbook_allowed(),
+            LabKind::Kubeadm => kubeadm::start_with_every_playbook_allowed(None),
+            LabKind::KubeVip => kubeadm::start_with_every_playbook_allowed(kubeadm::kube_vip::binary().as_deref()),
             LabKind::Talos => start_talos_with_every_playbook_allowed(),
         });
         std::fs::write(lab.layout().run_dir().join(MARKER_FILE), kind.name()).unwrap();
@@ -64,11 +65,12 @@ impl FaultCluster {
         if let Host::Node(node) = script.host {
             variables += &format!(" NODE={node} ADDRESS={}", node.address());
         }
-        let mut command = match (self.kind, script.host) {
-            (LabKind::Kubeadm, Host::Node(node)) => self.lab.command_on_node(node, "timeout"),
+        let mut command = match script.host {
+            Host::Node(node) if self.kind.uses_kubeadm() => self.lab.command_on_node(node, "timeout"),
             _ => self.command("timeout", &[]),
         };
-        let functions = std::fs::read_to_string(self.kind.functions_file()).unwrap();
+        let functions =
+            String::from_iter(self.kind.functions_files().iter().map(|file| std::fs::read_to_string(file).unwrap()));
         command.args([SCRIPT_TIMEOUT, "bash", "-ec", &format!("{variables}\n{functions}\n{}", script.commands)]);
         command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output.try_clone().unwrap());
         command.status().unwrap().success()
@@ -96,7 +98,7 @@ impl FaultCluster {
 
     /// Starts a daemon that knows nothing of earlier faults, and has used up none of its limits.
     pub(super) fn spawn_new_daemon(&self, log: File) -> DaemonProcess {
-        if self.kind == LabKind::Kubeadm {
+        if self.kind.uses_kubeadm() {
             kubeadm::backdate_manifests(&self.lab);
         }
         let journal_dir = self.home.join("journal");
@@ -153,7 +155,7 @@ fn start_talos_with_every_playbook_allowed() -> Lab {
     }
     std::fs::write(file, config).unwrap();
     let run_dir = lab.layout().run_dir();
-    let script = format!(". {}; grant_role {DEFIB_BIN}", LabKind::Talos.functions_file().display());
+    let script = format!(". {}; grant_role {DEFIB_BIN}", LabKind::Talos.functions_files()[0].display());
     let mut command = user_command_on_defib_host(&lab, run_dir, Path::new("bash"));
     command.args(["-ec", &script]).env("LAB_DIR", run_dir).env("ADDRESS", VIP.to_string());
     let output = command.output().unwrap();

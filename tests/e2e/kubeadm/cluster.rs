@@ -39,9 +39,10 @@ pub(super) struct KubeadmCluster {
 }
 
 impl KubeadmCluster {
-    pub(super) fn start(kubernetes_version: Option<&str>) -> KubeadmCluster {
+    pub(super) fn start(kubernetes_version: Option<&str>, kube_vip: Option<&Path>) -> KubeadmCluster {
         let started = Instant::now();
-        let lab = Lab::up_with_kubeadm(kubernetes_version, |line| println!("{line}")).expect("the lab comes up");
+        let lab =
+            Lab::up_with_kubeadm(kubernetes_version, kube_vip, |line| println!("{line}")).expect("the lab comes up");
         let cluster = KubeadmCluster { home: home_dir(&lab), lab, started };
         std::fs::create_dir(&cluster.home).unwrap();
         cluster.assert_nodes_cannot_change_host();
@@ -54,8 +55,12 @@ impl KubeadmCluster {
 
     /// Starts a cluster, runs the test and removes the cluster. Checks that the host stays unchanged.
     pub(super) fn run_on_new_cluster(kubernetes_version: Option<&str>, test: impl FnOnce(&KubeadmCluster)) {
+        KubeadmCluster::run_on(|| KubeadmCluster::start(kubernetes_version, None), test);
+    }
+
+    pub(super) fn run_on(start: impl FnOnce() -> KubeadmCluster, test: impl FnOnce(&KubeadmCluster)) {
         let host = HostState::read();
-        let cluster = KubeadmCluster::start(kubernetes_version);
+        let cluster = start();
         test(&cluster);
         host.assert_unchanged();
         cluster.lab.tear_down().unwrap();

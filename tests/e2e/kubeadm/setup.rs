@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use defib_harness::assert_time_limit_if_enabled;
 use defib_lab::LabNode;
-use defib_lab::layout::{HAPROXY_PORT, VIP};
+use defib_lab::layout::VIP;
 use serde_json::{Value, json};
 
 use super::cluster::KubeadmCluster;
@@ -66,7 +66,9 @@ pub(super) fn init_creates_read_only_credential(cluster: &KubeadmCluster) {
 
 pub(super) fn kubectl_as_defib(cluster: &KubeadmCluster, arguments: &[&str]) -> Command {
     let mut command = cluster.command_on_defib_host(Path::new("kubectl"));
-    command.arg(format!("--server=https://{VIP}:{HAPROXY_PORT}")).arg("--certificate-authority=pki/kubernetes-ca.crt");
+    command
+        .arg(format!("--server=https://{VIP}:{}", cluster.lab.layout().endpoint_port()))
+        .arg("--certificate-authority=pki/kubernetes-ca.crt");
     command.args(["--client-certificate=pki/kubernetes.crt", "--client-key=pki/kubernetes.key"]).args(arguments);
     command
 }
@@ -76,7 +78,7 @@ pub(super) fn start_healthy_daemon(cluster: &KubeadmCluster) -> DaemonProcess {
     let daemon = cluster.spawn_daemon();
     let report = cluster.await_report(cluster.defib_command(&["status"]), "healthy", is_healthy);
     assert_eq!(report["nodes"], json!(["cp1", "cp2", "cp3"]));
-    assert_eq!(report["vip"], format!("{VIP}:{HAPROXY_PORT}"));
+    assert_eq!(report["vip"], format!("{VIP}:{}", cluster.lab.layout().endpoint_port()));
     cluster.log("the daemon reports a healthy cluster");
     daemon
 }

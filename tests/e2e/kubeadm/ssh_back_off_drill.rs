@@ -49,17 +49,12 @@ pub(super) fn run_series(cluster: &KubeadmCluster) {
 }
 
 fn run_round(cluster: &KubeadmCluster, daemon: &DaemonProcess) -> Duration {
-    let kubelets_before = CRASH_LOOPING_NODES.map(|node| (node, cluster.run_on_node(node, KUBELET_INVOCATION_ID)));
-    let restarted_kubelets = || {
-        let restarted =
-            kubelets_before.iter().filter(|(node, id)| cluster.run_on_node(*node, KUBELET_INVOCATION_ID) != *id);
-        Vec::from_iter(restarted.map(|(node, _)| format!("restart-kubelet {node}")))
-    };
+    let restarted_kubelets = watch_kubelets(cluster, &CRASH_LOOPING_NODES);
     let etcd_pid = cluster.run_on_node(Cp2, &format!("echo {}", container_pid_shell_expr("etcd")));
     cluster.lab.power_off(Cp3).unwrap();
     cluster.run_on_node(Cp2, &format!("kill -STOP {etcd_pid}"));
     wait_until("both kubelets back off for at least 160 s", TIMEOUT * 2, || {
-        CRASH_LOOPING_NODES.map(|node| kill_apiserver_and_check_back_off(cluster, node)) == [true; 2]
+        CRASH_LOOPING_NODES.map(|node| kill_and_check_back_off(cluster, node, "kube-apiserver")) == [true; 2]
     });
     assert_eq!((restarted_kubelets(), daemon.journaled_actions()), (vec![], vec![]), "no action without quorum");
 
@@ -76,11 +71,20 @@ fn run_round(cluster: &KubeadmCluster, daemon: &DaemonProcess) -> Duration {
     recovery_time
 }
 
-fn kill_apiserver_and_check_back_off(cluster: &KubeadmCluster, node: LabNode) -> bool {
+/// Returns a function that lists the kubelet restarts since now, in the form of the journal's actions.
+pub(super) fn watch_kubelets(cluster: &KubeadmCluster, nodes: &[LabNode]) -> impl Fn() -> Vec<String> {
+    let before = Vec::from_iter(nodes.iter().map(|node| (*node, cluster.run_on_node(*node, KUBELET_INVOCATION_ID))));
+    move || {
+        let restarted = before.iter().filter(|(node, id)| cluster.run_on_node(*node, KUBELET_INVOCATION_ID) != *id);
+        Vec::from_iter(restarted.map(|(node, _)| format!("restart-kubelet {node}")))
+    }
+}
+
+pub(super) fn kill_and_check_back_off(cluster: &KubeadmCluster, node: LabNode, container: &str) -> bool {
     let line = format!(
-        "crictl ps -q --name '^kube-apiserver$' | xargs -r crictl stop --timeout 0; \
-         journalctl -n 100 _SYSTEMD_INVOCATION_ID=$({KUBELET_INVOCATION_ID}) | \
-         grep -E 'back-off (2m40|5m).* container=kube-apiserver'"
+        "crictl ps -q --name '^{container}$' | xargs -r crictl stop --timeout 0; \
+         journalctl -n 1000 _SYSTEMD_INVOCATION_ID=$({KUBELET_INVOCATION_ID}) | \
+         grep -E 'back-off (2m40|5m).* container={container}'"
     );
     cluster.run_on_node_unchecked(node, &line).status.success()
 }

@@ -5,6 +5,7 @@ use defib_lab::LabNode::{self, Cp1};
 use super::cluster::KubeadmCluster;
 use super::faults::edit_manifest;
 use super::ssh_repairs::await_verified_runs;
+use super::write_load::assert_no_write_through_vip_is_lost;
 
 /// Signs the API server's certificate again, as if it had been issued 362 days ago.
 const AGE_APISERVER_CERTIFICATE: &str = r#"
@@ -44,6 +45,11 @@ pub(super) fn renews_before_expiry(cluster: &KubeadmCluster) {
     cluster.run_on_node(Cp1, "touch outages; systemd-run --same-dir sh probe-api");
     assert_daemon_renews_all_nodes(cluster, "before-expiry");
     assert_eq!(cluster.run_on_node(Cp1, "touch done; cat outages"), "", "an API server was ready at all times");
+}
+
+pub(super) fn renews_under_load(cluster: &KubeadmCluster) {
+    cluster.run_on_all_nodes(AGE_APISERVER_CERTIFICATE);
+    assert_no_write_through_vip_is_lost(cluster, || assert_daemon_renews_all_nodes(cluster, "under-load"));
 }
 
 /// In the first and third round, etcd loses quorum. In the first and fourth, defib's own certificates have expired too.

@@ -19,17 +19,13 @@ spec: {holderIdentity: cp1, leaseDurationSeconds: 15, renewTime: "$(date -u +%FT
 E
 done"#;
 
-/// The lab has no kube-vip. Instead, cp1 holds the VIP and the lease, and defib bypasses HAProxy.
+/// Needs no kube-vip binary: cp1 holds the VIP and the lease, and defib bypasses HAProxy. A second holder sends no ARP,
+/// like one whose kube-vip is dead.
 pub(super) fn imitate_kube_vip(cluster: &KubeadmCluster) {
     cluster.run_on_all_nodes("systemctl disable --now keepalived");
     cluster.run_on_node(Cp1, &format!("ip address replace {VIP}/32 dev {NETWORK_DEVICE}"));
+    cluster.run_on_node(Cp1, &format!("arping -U -c 1 -I {NETWORK_DEVICE} {VIP}"));
     cluster.run_on_node(Cp1, &format!("echo '{RENEW_VIP_LEASE}' > /run/renew-lease; systemd-run sh /run/renew-lease"));
-    // The nodes announce the VIP in turn, every 3 s. arping fails on a node without the address.
-    for (node, second) in [(Cp1, 0), (Cp2, 3)] {
-        let announce = format!("[ $(($(date +%s) % 6)) != {second} ] || arping -U -c 1 -I {NETWORK_DEVICE} {VIP}");
-        cluster.run_on_node(node, &format!("echo 'while sleep 0.5; do {announce}; done' > /run/announce"));
-        cluster.run_on_node(node, "systemd-run sh /run/announce");
-    }
     let endpoint = format!("{VIP}:6443\"\n    vip-provider: kube-vip");
     edit_config(cluster, |config| config.replace(&format!("{VIP}:{HAPROXY_PORT}\""), &endpoint));
 }

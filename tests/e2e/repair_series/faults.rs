@@ -107,6 +107,7 @@ impl KubeVipPod {
         Self { node, manifest_path, pid: read_pid().unwrap() }
     }
 
+    /// A frozen holder keeps the address, so its loss is a second fault.
     pub(super) fn hang_without_vip(&self, e2e: &E2eContext) {
         kill(self.pid, Signal::SIGSTOP).unwrap();
         e2e.lab.inject_fault(LabFault::RemoveVipAndSuspendAgent(self.node)).unwrap();

@@ -15,22 +15,30 @@ pub(crate) const FUNCTIONS_FILE: &str = "functions.sh";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabKind {
     Kubeadm,
+    /// kubeadm with a real kube-vip instead of keepalived and HAProxy.
+    KubeVip,
     Talos,
 }
 
 impl LabKind {
-    pub const ALL: [LabKind; 2] = [LabKind::Kubeadm, LabKind::Talos];
+    pub const ALL: [LabKind; 3] = [LabKind::Kubeadm, LabKind::KubeVip, LabKind::Talos];
 
     pub fn name(self) -> &'static str {
         match self {
             LabKind::Kubeadm => "kubeadm",
+            LabKind::KubeVip => "kube-vip",
             LabKind::Talos => "talos",
         }
     }
 
-    /// Returns the file with the shell functions that the scripts of this lab can call.
-    pub fn functions_file(self) -> PathBuf {
-        crate::directory().join(self.name()).join(FUNCTIONS_FILE)
+    pub fn uses_kubeadm(self) -> bool {
+        self != LabKind::Talos
+    }
+
+    /// Returns the files with the shell functions that the scripts of this lab can call.
+    pub fn functions_files(self) -> Vec<PathBuf> {
+        let base = (self == LabKind::KubeVip).then_some(LabKind::Kubeadm);
+        base.into_iter().chain([self]).map(|lab| crate::directory().join(lab.name()).join(FUNCTIONS_FILE)).collect()
     }
 }
 

@@ -86,7 +86,7 @@ mod tests {
     fn every_file_is_valid_and_a_filter_selects_by_name() {
         let library = Library::load().unwrap_or_else(|errors| panic!("{errors}"));
         let names = |filter| Vec::from_iter(library.select(filter).unwrap().iter().map(|fault| fault.name.as_str()));
-        assert_eq!(names("kubeadm/ talos/"), names(""));
+        assert_eq!(names("kubeadm/ kube-vip/ talos/"), names(""));
         assert_eq!(names("talos/vip-, vrrp"), ["kubeadm/vrrp-blocked", "talos/vip-not-configured"]);
         assert_eq!(library.select("vrrp vrpr").err(), Some("vrpr"));
     }

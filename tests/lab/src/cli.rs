@@ -9,7 +9,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this module prints the command's output")]
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::builder::ArgPredicate;
@@ -17,8 +17,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use defib_lab::drill::{self, DRILL_NAMES, DrillOptions, DrillSeriesOptions, TimelineOutput};
 use defib_lab::fault::{LabFaultKind, ParseFaultError};
 use defib_lab::layout::{
-    API_SERVER_PORT, DEFIB_HOST_ADDRESS, GATEWAY_ADDRESS, HAPROXY_PORT, LabHypervisorHost, NETWORK_DEVICE,
-    PROXMOX_PORT, ParseNamespaceError, ParseNodeError, VIP,
+    API_SERVER_PORT, DEFIB_HOST_ADDRESS, GATEWAY_ADDRESS, LabHypervisorHost, PROXMOX_PORT, ParseNamespaceError,
+    ParseNodeError, VIP,
 };
 use defib_lab::proxmox::{
     self, GuestWorkload, InventoryFile, ProxmoxConnectionDetails, ProxmoxInventory, ProxmoxRelease,
@@ -81,6 +81,9 @@ enum LabCommand {
         /// Install this Kubernetes version from conda-forge on the kubeadm nodes, such as 1.29.4
         #[arg(long, value_name = "VERSION", requires = "kubeadm", value_parser = parse_version)]
         kubernetes: Option<String>,
+        /// Run this kube-vip binary as a static pod on the kubeadm nodes, instead of keepalived and HAProxy
+        #[arg(long, value_name = "FILE", requires = "kubeadm")]
+        kube_vip: Option<PathBuf>,
     },
     /// Stop and remove the lab, in any state
     Down,
@@ -354,7 +357,9 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
     let json = cli.output == LabOutputFormat::Json;
     match cli.command {
         LabCommand::Build { with_test_tools } => build_binaries(json, with_test_tools)?,
-        LabCommand::Up { kubeadm: true, kubernetes, .. } => start_kubeadm_lab(kubernetes.as_deref(), json)?,
+        LabCommand::Up { kubeadm: true, kubernetes, kube_vip, .. } => {
+            start_kubeadm_lab(kubernetes.as_deref(), kube_vip.as_deref(), json)?
+        }
         LabCommand::Up { back_off_cap, in_memory, talos, workers, .. } => {
             let lab = Lab::up(&LabUpOptions {
                 on_progress: print_progress,
@@ -414,16 +419,17 @@ fn run(cli: LabCli) -> Result<ExitCode, CliError> {
         LabCommand::TalosCpuTimes => defib_lab::run_proc_stat_updater()?,
         LabCommand::TalosNode { node } => match defib_lab::exec_machined(node)? {},
         LabCommand::KubeadmNode { node } => match defib_lab::exec_systemd(node)? {},
-        LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(vip_agent_options(node))?,
+        LabCommand::VipAgent { node } => defib_lab::vip_agent::run_vip_agent(VipAgentOptions::of_node(node))?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn start_kubeadm_lab(kubernetes_version: Option<&str>, json: bool) -> Result<(), CliError> {
-    let lab = Lab::up_with_kubeadm(kubernetes_version, print_progress)?;
+fn start_kubeadm_lab(kubernetes_version: Option<&str>, kube_vip: Option<&Path>, json: bool) -> Result<(), CliError> {
+    let lab = Lab::up_with_kubeadm(kubernetes_version, kube_vip, print_progress)?;
+    let port = lab.layout().endpoint_port();
     let usage = format!(
         "
-The kubeadm lab is up: cp1, cp2 and cp3; control plane endpoint {VIP}:{HAPROXY_PORT}.
+The kubeadm lab is up: cp1, cp2 and cp3; control plane endpoint {VIP}:{port}.
 The lab is reachable only through the ops host ({DEFIB_HOST_ADDRESS}):
 
   defib-lab exec ops -- defib check --kubeconfig {kubeconfig}
@@ -536,19 +542,6 @@ fn run_client_disconnect(args: ClientDisconnectDrillArgs, json: bool) -> Result<
         drill::run_client_disconnect_drill(&options, if json { print_progress } else { |line| println!("{line}") })?;
     print_result(json, &result, &result.summary());
     Ok(if result.has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn vip_agent_options(node: LabNode) -> VipAgentOptions {
-    let layout = LabLayout::default();
-    VipAgentOptions {
-        node: node.to_string(),
-        vip: VIP,
-        device: NETWORK_DEVICE.to_owned(),
-        api_server_address: node.api_server_address(),
-        ca_file: layout.certificate_file("kubernetes-ca"),
-        certificate_file: layout.certificate_file("vip"),
-        key_file: layout.key_file("vip"),
-    }
 }
 
 fn print_progress(line: &str) {

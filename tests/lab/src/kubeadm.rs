@@ -1,11 +1,12 @@
-//! Three Debian nodes with systemd, sshd, containerd, keepalived and HAProxy, set up by `kubeadm init` and
-//! `kubeadm join`.
+//! Three Debian nodes with systemd, sshd, containerd, and either keepalived with HAProxy or kube-vip, set up by
+//! `kubeadm init` and `kubeadm join`.
 //!
 //! systemd and the kubelet configure the machine that they run on. A node therefore has its own mount, PID, UTS, IPC,
 //! cgroup and network namespaces, cannot write the host's sysctls ([`node_init`]), and lacks the capabilities in
 //! [`DROPPED_CAPABILITIES`]. So do the commands that `defib-lab exec` runs on it.
 
 mod images;
+pub(crate) mod kube_vip;
 mod node_files;
 pub(crate) mod node_init;
 
@@ -23,7 +24,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use crate::binaries::{provide_kubeadm_node_binaries, query_binary_version};
 use crate::exec::detached_exec_command;
 use crate::lab::{Lab, LabError, PROCESS_POLL_INTERVAL};
-use crate::layout::{HAPROXY_PORT, LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
+use crate::layout::{LabComponent, LabLayout, LabNamespace, LabNode, VIP, node_cgroup};
 use crate::node_components::NodeFileError;
 use crate::node_components::image::ImageBuildError;
 use crate::system::cgroup::{CgroupError, CgroupHierarchies};
@@ -41,19 +42,10 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 pub const IGNORE_PREFLIGHT_ERRORS_FLAG: &str =
     "--ignore-preflight-errors=SystemVerification,FileContent--proc-sys-net-bridge-bridge-nf-call-iptables";
 const ADMIN_KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
-/// The processes that run on every node.
-const SERVICES: [&str; 10] = [
-    "containerd",
-    "etcd",
-    "haproxy",
-    "keepalived",
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-    "kubelet",
-    "sshd",
-    "systemd",
-];
+const PROXY_SERVICES: [&str; 2] = ["haproxy", "keepalived"];
+/// The processes that run on every node, besides those that provide the endpoint.
+const SERVICES: [&str; 8] =
+    ["containerd", "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "sshd", "systemd"];
 
 /// Why a kubeadm node could not be started or entered.
 #[derive(Debug, thiserror::Error)]
@@ -98,12 +90,16 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
         boot_node(lab, node, Duration::ZERO)?;
     }
     for node in LabNode::CONTROL_PLANES {
-        run_on_node(lab, node, &["systemctl", "start", "containerd", "haproxy", "keepalived", "ssh"], Stdio::null())?;
+        run_on_node(lab, node, &["systemctl", "start", "containerd", "ssh"], Stdio::null())?;
+        let verb = if layout.uses_kube_vip() { "disable" } else { "enable" };
+        run_on_node(lab, node, &[&["systemctl", verb, "--now"], &PROXY_SERVICES[..]].concat(), Stdio::null())?;
         import_images(lab, node)?;
     }
     report("the nodes have booted");
 
-    let endpoint = format!("--control-plane-endpoint={VIP}:{HAPROXY_PORT}");
+    // `admin.conf` has no rights until `kubeadm init` has reached the API through the VIP.
+    kube_vip::write_manifest(lab, LabNode::Cp1, "super-admin.conf")?;
+    let endpoint = format!("--control-plane-endpoint={VIP}:{}", layout.endpoint_port());
     // kube-proxy is privileged and would change the host's conntrack limits. CoreDNS would need a pod network.
     let init = ["kubeadm", "init", "--upload-certs", "--skip-phases=addon", IGNORE_PREFLIGHT_ERRORS_FLAG];
     let init = [&init[..], &[&endpoint, &version_flag, images::IMAGE_REPOSITORY_FLAG]].concat();
@@ -114,8 +110,10 @@ pub(crate) fn start_cluster(lab: &Lab, debian_archive: &Path, progress: &dyn Fn(
     // etcd accepts one learner at a time.
     for node in [LabNode::Cp2, LabNode::Cp3] {
         run_on_node(lab, node, &join, Stdio::null())?;
+        kube_vip::write_manifest(lab, node, "admin.conf")?;
         report(&format!("kubeadm join finished on {node}"));
     }
+    kube_vip::write_manifest(lab, LabNode::Cp1, "admin.conf")?;
     copy_admin_credentials(layout)
 }
 
@@ -189,7 +187,8 @@ pub(crate) fn running_services(lab: &Lab, node: LabNode) -> BTreeMap<&'static st
         lab.cgroups().process_ids(&node_cgroup(node, None)).into_iter().filter_map(command_name).collect();
     // The kernel keeps 15 bytes of a name.
     let is_running = |service: &str| names.iter().any(|name| name == service.get(..15).unwrap_or(service));
-    SERVICES.into_iter().map(|service| (service, is_running(service))).collect()
+    let of_endpoint: &[&str] = if lab.layout().uses_kube_vip() { &[kube_vip::PROGRAM] } else { &PROXY_SERVICES };
+    SERVICES.iter().chain(of_endpoint).map(|service| (*service, is_running(service))).collect()
 }
 
 /// Returns the ID of a node's systemd. Until the init process has become systemd, it still sees the host's files.

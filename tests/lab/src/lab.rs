@@ -260,11 +260,17 @@ impl Lab {
     }
 
     /// Starts a lab of Debian nodes with `kubeadm init` and `kubeadm join`, like [`Lab::up`]. Its files are always in
-    /// memory. `kubernetes_version`, such as `1.29.4`, needs `micromamba`.
-    pub fn up_with_kubeadm(kubernetes_version: Option<&str>, progress: fn(&str)) -> Result<Self, LabError> {
+    /// memory. `kubernetes_version`, such as `1.29.4`, needs `micromamba`. `kube_vip` is a binary that replaces
+    /// keepalived and HAProxy.
+    pub fn up_with_kubeadm(
+        kubernetes_version: Option<&str>,
+        kube_vip: Option<&Path>,
+        progress: fn(&str),
+    ) -> Result<Self, LabError> {
         check_tools_and_find_cni_dir()?;
         let lab = Self::attach_even_if_down()?;
-        let binaries = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
+        let mut binaries = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
+        binaries.extend(kube_vip.map(kubeadm::kube_vip::binary_at).transpose()?);
         let debian_archive = binaries::provide_debian_archive(&progress)?;
         let _lock = lab.lock_and_remove_leftovers()?;
         mount::mount_tmpfs(lab.layout.run_dir(), TMPFS_GB)?;
@@ -540,11 +546,13 @@ impl Lab {
 
     /// Starts one of the lab's own agents in its node's namespace and cgroup; it outlives this process.
     fn start_agent(&self, node: LabNode, component: LabComponent) -> Result<(), LabError> {
-        let subcommand = match component {
-            LabComponent::VipAgent => "vip-agent",
-            _ => "machined",
+        let (wrapper, subcommand): (&[&str], _) = match component {
+            // As the kubelet does after a pod's first exit, but without the backoff for later ones.
+            LabComponent::VipAgent => (&["sh", "-c", r#"until "$0" "$@"; do sleep 1; done"#], "vip-agent"),
+            _ => (&[], "machined"),
         };
         let mut command = detached_exec_command(&self.binary, LabNamespace::Node(node), Some(component));
+        command.args(wrapper);
         command.arg(&self.binary).args([subcommand, node.name()]);
         spawn_detached(command, &self.layout.component_log_file(node, component))?;
         Ok(())

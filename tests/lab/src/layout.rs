@@ -434,6 +434,16 @@ impl LabLayout {
         self.kubeadm_dir().exists()
     }
 
+    /// Whether a real kube-vip manages the VIP of the kubeadm nodes.
+    pub fn uses_kube_vip(&self) -> bool {
+        self.binary_symlink(crate::kubeadm::kube_vip::PROGRAM).is_symlink()
+    }
+
+    /// The port of the API at the VIP.
+    pub fn endpoint_port(&self) -> u16 {
+        if self.uses_kubeadm() && !self.uses_kube_vip() { HAPROXY_PORT } else { API_SERVER_PORT }
+    }
+
     /// The image that all containers of the lab share.
     pub fn image_archive_file(&self) -> PathBuf {
         self.run_dir.join("image.tar")

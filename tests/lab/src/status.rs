@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::fault::LabFault;
 use crate::lab::{Lab, LabError, LabMetadata};
-use crate::layout::{API_SERVER_PORT, HAPROXY_PORT, LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
+use crate::layout::{LabComponent, LabNamespace, LabNode, NETWORK_DEVICE, VIP};
 use crate::system::namespace;
 use crate::system::process::run_for_stdout;
 use crate::{kubeadm, readiness};
@@ -41,7 +41,7 @@ pub struct LabNodeStatus {
 pub fn collect_lab_status(lab: &Lab) -> Result<LabStatus, LabError> {
     let mut addresses: Vec<_> = LabNode::CONTROL_PLANES.map(LabNode::api_server_address).to_vec();
     let uses_kubeadm = lab.layout().uses_kubeadm();
-    addresses.push((VIP, if uses_kubeadm { HAPROXY_PORT } else { API_SERVER_PORT }).into());
+    addresses.push((VIP, lab.layout().endpoint_port()).into());
     let results = readiness::readyz_statuses(lab.layout(), &addresses)?;
     let mut results = results.into_iter().map(|result| match result {
         Ok(status) => status.to_string(),

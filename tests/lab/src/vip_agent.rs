@@ -1,11 +1,10 @@
 //! The per-node agent that moves the VIP. It emulates kube-vip.
 //!
-//! It competes for the Lease `plndr-cp-lock` in `kube-system` through its *own node's* API server, as kube-vip's
-//! manifest does: when that API server dies, the agent cannot renew, and after the renew deadline it removes the
-//! address. It adds the address when it wins and again at every renewal, and announces it by gratuitous ARP. Like
-//! kube-vip, it never checks whether the API server is healthy. The election rules are in [`leader_election`], without
-//! clock or network; this file is the loop. Does not implement LoadBalancer services, BGP, IPv6, or releasing the lease
-//! on exit.
+//! It competes for the Lease `plndr-cp-lock` in `kube-system` through its *own node's* API server, and never checks
+//! whether that server is healthy. The holder adds and announces the address every 3 s. If it cannot renew the lease
+//! within the deadline, or gets SIGTERM, it tries to release the lease, removes the address and exits. The election
+//! rules are in [`leader_election`], without clock or network; this file is the loop. Does not implement LoadBalancer
+//! services, BGP or IPv6.
 
 mod address;
 pub mod leader_election;
@@ -19,9 +18,13 @@ use std::time::{Duration, SystemTime};
 use address::VirtualAddress;
 use leader_election::{LeaseCandidate, LeaseTiming};
 use lease_api::{LeaseWriteOutcome, VipLeaseClient};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::https::{LabHttpsClient, LabHttpsError};
+use crate::layout::{LabLayout, LabNode, NETWORK_DEVICE, VIP};
+
+const TIMING: LeaseTiming = LeaseTiming::KUBE_VIP_DEFAULTS;
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The options of one agent.
 #[derive(Clone, Debug)]
@@ -41,7 +44,22 @@ pub struct VipAgentOptions {
     pub key_file: PathBuf,
 }
 
-/// The reason why the agent could not start. Once it runs, failures are logged and retried.
+impl VipAgentOptions {
+    pub fn of_node(node: LabNode) -> VipAgentOptions {
+        let layout = LabLayout::default();
+        VipAgentOptions {
+            node: node.to_string(),
+            vip: VIP,
+            device: NETWORK_DEVICE.to_owned(),
+            api_server_address: node.api_server_address(),
+            ca_file: layout.certificate_file("kubernetes-ca"),
+            certificate_file: layout.certificate_file("vip"),
+            key_file: layout.key_file("vip"),
+        }
+    }
+}
+
+/// The reason why the agent could not start, or has given up. Other failures are logged and retried.
 #[derive(Debug, thiserror::Error)]
 pub enum VipAgentError {
     /// The HTTPS client could not be built from the files.
@@ -49,148 +67,126 @@ pub enum VipAgentError {
     Client { node: String, source: LabHttpsError },
     #[error("the VIP agent cannot start its event loop")]
     Runtime(#[source] std::io::Error),
+    #[error("the lease could not be renewed in time")]
+    LeaseLost,
 }
 
-/// Runs until SIGTERM or SIGINT in its node's network namespace, and removes the address before it exits. Logs each
-/// change and each distinct error to stderr.
+/// Runs in its node's network namespace until SIGTERM, SIGINT or the loss of the lease. Logs each change and each
+/// distinct error to stderr.
 pub fn run_vip_agent(options: VipAgentOptions) -> Result<(), VipAgentError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(VipAgentError::Runtime)?;
     runtime.block_on(async {
-        let mut agent = VipAgent::new(options)?;
+        let address = VirtualAddress { address: options.vip, device: options.device.clone() };
+        let mut elector = Elector::new(options)?;
         let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
             .map_err(VipAgentError::Runtime)?;
-        tokio::select! {
-            () = agent.serve() => {}
-            _ = terminate.recv() => {}
-            _ = tokio::signal::ctrl_c() => {}
+        remove_address(&address, "the agent has just started").await;
+        let serve = async {
+            elector.acquire().await;
+            log("acquired the lease; adding the VIP");
+            tokio::select! {
+                () = elector.renew_until_lost() => {}
+                () = keep_announcing(&address) => {}
+            }
+        };
+        let result = tokio::select! {
+            () = serve => Err(VipAgentError::LeaseLost),
+            _ = terminate.recv() => Ok(()),
+            _ = tokio::signal::ctrl_c() => Ok(()),
+        };
+        if let Ok(Err(error)) = timeout(TIMING.renew_deadline, elector.release()).await {
+            log(&error);
         }
-        agent.release_vip("the agent is exiting").await;
-        Ok(())
+        remove_address(&address, "the agent is exiting").await;
+        result
     })
 }
 
-struct VipAgent {
+/// Adds the address even if it should already be there: somebody may have removed it.
+async fn keep_announcing(address: &VirtualAddress) {
+    loop {
+        let (result, ()) = tokio::join!(address.add_and_announce(), sleep(ANNOUNCE_INTERVAL));
+        if let Err(error) = result {
+            log(&error_chain(&error));
+        }
+    }
+}
+
+async fn remove_address(address: &VirtualAddress, reason: &str) {
+    match address.remove_from_device().await {
+        Ok(true) => log(&format!("removed the VIP: {reason}")),
+        Ok(false) => {}
+        Err(error) => log(&error_chain(&error)),
+    }
+}
+
+struct Elector {
     candidate: LeaseCandidate,
-    timing: LeaseTiming,
     api: VipLeaseClient,
-    address: VirtualAddress,
     started: Instant,
-    has_vip: bool,
     last_error: String,
 }
 
-impl VipAgent {
+impl Elector {
     fn new(options: VipAgentOptions) -> Result<Self, VipAgentError> {
         let client = LabHttpsClient::new(&options.ca_file, &options.certificate_file, &options.key_file)
             .map_err(|source| VipAgentError::Client { node: options.node.clone(), source })?;
-        let timing = LeaseTiming::KUBE_VIP_DEFAULTS;
         Ok(Self {
-            candidate: LeaseCandidate::new(options.node, timing),
-            timing,
+            candidate: LeaseCandidate::new(options.node, TIMING),
             api: VipLeaseClient { client, api_server_address: options.api_server_address },
-            address: VirtualAddress { address: options.vip, device: options.device },
             started: Instant::now(),
-            // An agent that was killed may have left the address behind.
-            has_vip: true,
             last_error: String::new(),
         })
     }
 
-    async fn serve(&mut self) {
-        self.release_vip("the agent has just started").await;
-        let mut tick = tokio::time::interval(self.timing.retry_period);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    /// Returns once this node has taken or renewed the lease.
+    async fn acquire(&mut self) {
         loop {
-            tick.tick().await;
-            // Check before any request: a machine that was frozen must not serve an address that has moved meanwhile.
-            self.release_if_expired().await;
-            self.acquire_or_renew_with_deadline().await;
-            self.release_if_expired().await;
+            match self.try_to_acquire().await {
+                Ok(true) => return self.last_error.clear(),
+                Err(error) if error != self.last_error => {
+                    log(&error);
+                    self.last_error = error;
+                }
+                Ok(false) | Err(_) => {}
+            }
+            sleep(TIMING.retry_period).await;
         }
     }
 
-    /// Makes one attempt, which is canceled at the renew deadline.
-    async fn acquire_or_renew_with_deadline(&mut self) {
-        let deadline = match self.candidate.lease_held_until() {
-            Some(until) => self.started + until,
-            None => Instant::now() + self.timing.renew_deadline,
-        };
-        let attempt_start = self.now();
-        let attempt = tokio::time::timeout_at(deadline, self.acquire_or_renew(attempt_start)).await;
-        match attempt {
-            Ok(Ok(())) => self.last_error.clear(),
-            Ok(Err(error)) => self.log_error(error),
-            Err(_) => self.log_error("no response before the renew deadline".to_owned()),
+    /// The deadline begins with each renewal, so a holder that was frozen keeps the address for that long afterwards.
+    async fn renew_until_lost(&mut self) {
+        while timeout(TIMING.renew_deadline, self.acquire()).await.is_ok() {
+            sleep(TIMING.retry_period).await;
         }
     }
 
-    async fn acquire_or_renew(&mut self, attempt_start: Duration) -> Result<(), String> {
-        let current_lease = self.api.read().await.map_err(|e| error_chain(&e))?;
-        let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
-        let spec = current_lease.as_ref().map(|lease| &lease.spec);
-        let Some(proposal) = self.candidate.propose_lease_spec(spec, attempt_start, &timestamp) else {
-            if !self.candidate.still_holds_lease(self.now()) {
-                self.release_vip("another node holds the lease").await;
-            }
-            return Ok(());
-        };
-        match self.api.write(current_lease.as_ref(), &proposal).await.map_err(|e| error_chain(&e))? {
-            LeaseWriteOutcome::Stored => {
-                self.candidate.on_lease_stored(proposal, attempt_start, self.now());
-                self.claim_vip().await
-            }
+    async fn try_to_acquire(&mut self) -> Result<bool, String> {
+        let lease = self.api.read().await.map_err(|e| error_chain(&e))?;
+        let spec = lease.as_ref().map(|lease| &lease.spec);
+        let proposal = self.candidate.propose_lease_spec(spec, self.started.elapsed(), &timestamp());
+        let Some(proposal) = proposal else { return Ok(false) };
+        match self.api.write(lease.as_ref(), &proposal).await.map_err(|e| error_chain(&e))? {
+            LeaseWriteOutcome::Stored => Ok(true),
             LeaseWriteOutcome::Rejected(reason) => Err(reason),
         }
     }
 
-    /// Adds the address even if it should already be there, as kube-vip does: somebody may have removed it.
-    async fn claim_vip(&mut self) -> Result<(), String> {
-        // Set this first: a canceled attempt may already have added the address.
-        if !std::mem::replace(&mut self.has_vip, true) {
-            self.log("acquired the lease; adding the VIP");
-        }
-        self.address.add_and_announce().await.map_err(|e| error_chain(&e))
+    async fn release(&self) -> Result<(), String> {
+        let lease = self.api.read().await.map_err(|e| error_chain(&e))?;
+        let released = lease.as_ref().and_then(|lease| self.candidate.propose_release(&lease.spec, &timestamp()));
+        let Some(released) = released else { return Ok(()) };
+        self.api.write(lease.as_ref(), &released).await.map(drop).map_err(|e| error_chain(&e))
     }
+}
 
-    async fn release_if_expired(&mut self) {
-        let now = self.now();
-        if !self.candidate.still_holds_lease(now) {
-            self.release_vip("the lease could not be renewed in time").await;
-        }
-    }
+fn timestamp() -> String {
+    humantime::format_rfc3339_micros(SystemTime::now()).to_string()
+}
 
-    async fn release_vip(&mut self, reason: &str) {
-        if !self.has_vip {
-            return;
-        }
-        match self.address.remove_from_device().await {
-            Ok(was_there) => {
-                self.has_vip = false;
-                if was_there {
-                    self.log(&format!("removed the VIP: {reason}"));
-                }
-            }
-            Err(e) => self.log_error(error_chain(&e)),
-        }
-    }
-
-    /// Logs an error once, not on every attempt.
-    fn log_error(&mut self, error: String) {
-        if error != self.last_error {
-            self.log(&error);
-            self.last_error = error;
-        }
-    }
-
-    fn log(&self, line: &str) {
-        let timestamp = humantime::format_rfc3339_millis(SystemTime::now());
-        // A failure to write the log cannot be reported anywhere.
-        let _ = writeln!(std::io::stderr(), "{timestamp} {line}");
-    }
-
-    fn now(&self) -> Duration {
-        self.started.elapsed()
-    }
+fn log(line: &str) {
+    // A failure to write the log cannot be reported anywhere.
+    let _ = writeln!(std::io::stderr(), "{} {line}", timestamp());
 }
 
 /// An error with its causes on one line.

@@ -1,6 +1,6 @@
 //! Packs the lab's binaries into the images that kubeadm asks for.
 
-use super::KubeadmLabError;
+use super::{KubeadmLabError, kube_vip};
 use crate::layout::LabLayout;
 use crate::node_components::image::{OciImage, write_oci_archive};
 use crate::system::process::run_for_stdout;
@@ -26,6 +26,9 @@ pub(super) fn write_archive(layout: &LabLayout, version_flag: &str) -> Result<St
             }
             _ => pause_image_aliases.push(name.to_owned()),
         }
+    }
+    if layout.uses_kube_vip() {
+        images.push((vec![kube_vip::IMAGE.to_owned()], build_image(layout, kube_vip::PROGRAM, &[])?));
     }
     images.push((pause_image_aliases, OciImage::build_pause_image()?));
     write_oci_archive(&layout.image_archive_file(), &images)?;

@@ -2,9 +2,8 @@
 //!
 //! The rules are those of Kubernetes' own leader election, which kube-vip uses. A candidate takes over a lease only
 //! after it has itself observed the record unchanged for the whole lease duration (clocks of different nodes are never
-//! compared). The holder named in the record renews at once. A holder that fails to renew within the renew deadline
-//! stops being the holder. One rule is stricter than the original: a holder that reads another identity gives up at
-//! once instead of at its deadline. Does not implement retry jitter or releasing a lease early.
+//! compared). The holder named in the record renews at once, and a released lease is free at once. Does not implement
+//! retry jitter.
 
 use std::time::Duration;
 
@@ -56,14 +55,13 @@ impl LeaseSpec {
 pub struct LeaseCandidate {
     identity: String,
     timing: LeaseTiming,
-    /// The last record that was read or written, and when it was first observed.
+    /// The last record that was read, and when it was first observed.
     observed: Option<(LeaseSpec, Duration)>,
-    renewed_at: Option<Duration>,
 }
 
 impl LeaseCandidate {
     pub fn new(identity: impl Into<String>, timing: LeaseTiming) -> Self {
-        Self { identity: identity.into(), timing, observed: None, renewed_at: None }
+        Self { identity: identity.into(), timing, observed: None }
     }
 
     /// Returns the record to write after reading `current` (`None` if the Lease does not exist), or `None` if another
@@ -90,9 +88,6 @@ impl LeaseCandidate {
         } else {
             None
         };
-        if current.holder() != self.identity {
-            self.renewed_at = None;
-        }
         if self.observed.as_ref().is_none_or(|(record, _)| record != current) {
             self.observed = Some((current.clone(), now));
         }
@@ -106,24 +101,14 @@ impl LeaseCandidate {
         }
     }
 
-    /// Notes that the API server stored the proposal of [`LeaseCandidate::propose_lease_spec`]. The renew deadline
-    /// counts from `attempt_start`, the start of that attempt.
-    pub fn on_lease_stored(&mut self, record: LeaseSpec, attempt_start: Duration, now: Duration) {
-        self.observed = Some((record, now));
-        self.renewed_at = Some(attempt_start);
-    }
-
-    /// Returns until when this candidate may hold the address without another renewal. `None` if it is not the holder.
-    pub fn lease_held_until(&self) -> Option<Duration> {
-        self.renewed_at.map(|renewed_at| renewed_at + self.timing.renew_deadline)
-    }
-
-    /// Gives up the lease if the renew deadline has passed. Returns whether this candidate still holds it.
-    pub fn still_holds_lease(&mut self, now: Duration) -> bool {
-        if self.lease_held_until().is_some_and(|until| now >= until) {
-            self.renewed_at = None;
-        }
-        self.renewed_at.is_some()
+    /// Returns the record that frees the lease, if this candidate holds it.
+    pub fn propose_release(&self, current: &LeaseSpec, timestamp: &str) -> Option<LeaseSpec> {
+        (current.holder() == self.identity).then(|| LeaseSpec {
+            holder_identity: Some(String::new()),
+            lease_duration_seconds: Some(1),
+            renew_time: Some(timestamp.to_owned()),
+            ..current.clone()
+        })
     }
 }
 
@@ -154,9 +139,6 @@ mod tests {
         let mut cp1 = candidate("cp1");
         let record = cp1.propose_lease_spec(None, secs(0), "t0").expect("the lease has no holder");
         assert_eq!((record.holder(), record.lease_transitions), ("cp1", Some(0)));
-        assert!(!cp1.still_holds_lease(secs(0)), "a proposal does not count until it is stored");
-        cp1.on_lease_stored(record, secs(0), secs(1));
-        assert_eq!(cp1.lease_held_until(), Some(secs(10)), "counted from when the attempt began");
     }
 
     #[test]
@@ -189,25 +171,10 @@ mod tests {
     }
 
     #[test]
-    fn released_lease_is_taken_at_once() {
-        let free = LeaseSpec { holder_identity: Some(String::new()), ..held_by("", "r") };
+    fn only_the_holder_releases_the_lease_and_another_takes_it_at_once() {
+        let held = held_by("cp1", "r");
+        assert_eq!(candidate("cp2").propose_release(&held, "t"), None);
+        let free = candidate("cp1").propose_release(&held, "t").expect("cp1 is the holder");
         assert!(candidate("cp3").propose_lease_spec(Some(&free), secs(0), "t").is_some());
-    }
-
-    #[test]
-    fn gives_up_when_renewal_fails_for_the_deadline() {
-        let mut cp1 = candidate("cp1");
-        cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
-        assert!(cp1.still_holds_lease(secs(13)));
-        assert!(!cp1.still_holds_lease(secs(14)));
-        assert!(!cp1.still_holds_lease(secs(5)), "an expired lease stays expired if the clock goes back");
-    }
-
-    #[test]
-    fn gives_up_at_once_when_another_is_named() {
-        let mut cp1 = candidate("cp1");
-        cp1.on_lease_stored(held_by("cp1", "r"), secs(4), secs(5));
-        assert_eq!(cp1.propose_lease_spec(Some(&held_by("cp2", "r2")), secs(6), "t"), None);
-        assert!(!cp1.still_holds_lease(secs(6)));
     }
 }

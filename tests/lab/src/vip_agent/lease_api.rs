@@ -15,8 +15,8 @@ use crate::https::{LabHttpsClient, LabHttpsError, LabHttpsResponse};
 
 const LEASE_NAME: &str = "plndr-cp-lock";
 const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-/// Half of the renew deadline, as in Kubernetes' own leader election.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// As in kube-vip.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the Lease could not be read or written.
 #[derive(Debug, thiserror::Error)]
