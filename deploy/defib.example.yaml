@@ -230,7 +230,7 @@ clusters:
 
     # Example: the playbooks that are allowed to run although they were tested only in simulation. List custom
     # playbooks here. Default: none.
-    arm-unproven: [revive-vip]
+    arm-unproven: [reboot-runtime]
 
     # Example: up to 16 weekly maintenance windows, during which defib must not act. Default: none.
     maintenance:

@@ -5,7 +5,8 @@
 # no quorum or defib's own certificates have expired. It restarts the API
 # server, the controller manager, the scheduler and, if it uses admin.conf,
 # kube-vip. etcd reloads its certificates without a restart. Requires SSH, and
-# the CA keys on the node. Copies of admin.conf elsewhere are not updated.
+# the CA keys on the node. Copies of admin.conf elsewhere are not updated. The
+# holder of the VIP goes last, and with kube-vip it first hands the VIP over.
 #
 # Why it is safe: no CA is changed and no etcd member is stopped. A working API
 # server is only restarted while another one is ready. With a single API server,

@@ -7,7 +7,8 @@
 #
 # Why it is safe: the VIP is already unreachable, and neither etcd nor any API
 # server is affected. If the restart does not fix the problem, defib waits at
-# least an hour before trying the next node with a ready API server.
+# least an hour before trying the next node with a ready API server. The last
+# holder goes first, because it need not wait for the lease to expire.
 name: revive-vip
 when: { finding: vip-lost, for: 75s }
 require: [ talos-reachable, apiserver-ready, kube-vip-runs ]

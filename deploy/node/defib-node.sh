@@ -115,7 +115,9 @@ remove_vip() {
   is_listed "$1" "$(echo "$added" | cut -d ' ' -f 2)" > /dev/null &&
     uses=$(limited ss -Hltn src "$1" && limited ip -4 route show src "$1") && [ -z "$uses" ] ||
     fail $INVALID "the address is missing, or may be the node's own" || return
-  limited ip address del "$1/32" dev "$(echo "$added" | grep -Fwm 1 "$1" | cut -d ' ' -f 1)"
+  limited ip address del "$1/32" dev "$(echo "$added" | grep -Fwm 1 "$1" | cut -d ' ' -f 1)" || return
+  # A kube-vip that only hangs would add the address again, and could never take over.
+  ! id=$(find_container kube-vip --state=running 2> /dev/null) || timeout 8 crictl --timeout 5s stop --timeout 2 "$id"
 }
 
 # systemd completes a job even if the connection breaks.
@@ -505,7 +507,7 @@ read_state() {
       printf 'protocol=3\nrole=%s\nhostname=%s\n' "$role" "$(uname -n)" ;;
     identity)
       printf 'hostname=%s\nuuid=%s\n' "$(uname -n)" "$(cat /sys/class/dmi/id/product_uuid 2> /dev/null)"
-      limited ip -o address show scope global || true ;;
+      limited ip -o address show || true ;;
     services)
       print_uptime
       echo "kernel=$(uname -r)"

@@ -1249,6 +1249,41 @@ groups:
             If you use kube-vip, find the lease holder: `kubectl -n kube-system get lease plndr-cp-lock`. Remove the VIP from the other node.
           runbook_url: http://127.0.0.1:9870/findings#vip-split
 
+      - alert: ControlPlaneKubeVipDown
+        expr: defib:incident{root="kube-vip-down"}
+        annotations:
+          summary: '{{ $labels.cluster }}: kube-vip on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is not running'
+          description: |-
+            On Talos:
+            Find a kube-vip container ID: `talosctl -n ADDRESS,ADDRESS,ADDRESS containers -k`. Then check its logs: `talosctl -n ADDRESS logs -k ID`.
+            Check that every control plane node has kube-vip's static pod or DaemonSet pod, with an image that exists and a `vip_interface` that the node has.
+            If kube-vip no longer manages the VIP, set `vip-provider` in defib.yaml.
+            On kubeadm:
+            Check the logs of the VIP manager. For keepalived, run `journalctl -u keepalived -n 50`. For kube-vip, run `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
+            Check that every control plane node has kube-vip's static pod or DaemonSet pod, with an image that exists and a `vip_interface` that the node has.
+            If the pod is in CrashLoopBackOff after you fix the cause, restart the kubelet to reset the backoff: `systemctl restart kubelet`.
+          runbook_url: http://127.0.0.1:9870/findings#kube-vip-down
+
+      - alert: ControlPlaneKubeVipDenied
+        expr: defib:incident{root="kube-vip-denied"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the API server denies the requests of kube-vip on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
+          description: |-
+            For "forbidden", restore the ClusterRole and the ClusterRoleBinding of kube-vip's service account.
+            For "Unauthorized", renew kube-vip's credential if it has expired. Then restart kube-vip, which reads it only once.
+          runbook_url: http://127.0.0.1:9870/findings#kube-vip-denied
+
+      - alert: ControlPlaneKubeVipStuck
+        expr: defib:incident{root="kube-vip-stuck"}
+        annotations:
+          summary: '{{ $labels.cluster }}: kube-vip on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is stuck'
+          description: |-
+            On Talos:
+            Restart the kube-vip container on each affected node, and on the holder of a working VIP last.
+            On kubeadm:
+            Restart kube-vip on each affected node, as root, and on the holder of a working VIP last: `crictl stop --timeout 2 $(crictl ps -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)`.
+          runbook_url: http://127.0.0.1:9870/findings#kube-vip-stuck
+
       - alert: ControlPlaneLoadBalancerDown
         expr: defib:incident{root="load-balancer-down"}
         annotations:

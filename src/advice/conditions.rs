@@ -127,6 +127,7 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("memory-limit-not-reached", Condition::EmptyValue(placeholders::APISERVER_MEMORY_LIMIT)),
     ("memory-limit-reached", Condition::HasValue(placeholders::APISERVER_MEMORY_LIMIT)),
     ("no-noisy-neighbor", Condition::EmptyValue(placeholders::NOISY_NEIGHBOR_CPU_LIMIT)),
+    ("stale-holder-known", Condition::HasValue(placeholders::STALE_VIP_HOLDER)),
     ("no-zfs-scrub", Condition::EmptyValue(placeholders::SCRUBBING_POOL)),
 ];
 

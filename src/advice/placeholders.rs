@@ -73,6 +73,8 @@ const FALLBACKS: &[(Placeholder, &str)] = &[
     (placeholders::WORKER_ADDRESS, "ADDRESS"),
     (placeholders::WORKER_VM_ID, "VMID"),
     (placeholders::SCRUBBING_POOL, "POOL"),
+    (placeholders::STALE_VIP_HOLDER, "the other node"),
+    (placeholders::VIP_INTERFACE, "INTERFACE"),
 ];
 
 /// More than the 1024 that a control plane should have, because defib must run before it can repair a starved machine.

@@ -6,6 +6,7 @@
 //! decisions.
 
 mod collect_evidence;
+mod hand_over_vip;
 mod move_leader;
 mod pending_calls;
 mod promote_learner;
@@ -17,6 +18,7 @@ pub(crate) mod step_outcome;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use defib_engine::action::Action;
 use defib_engine::interface::event::{EngineEvent, StepExecutionPermit};
@@ -31,7 +33,7 @@ use crate::client::etcd::EtcdMemberClient;
 use crate::etcd_snapshot::{STREAM_IDLE_TIMEOUT, SnapshotStream};
 use crate::fleet_clients::FleetClients;
 use crate::hypervisor::VmOperationRequest;
-use crate::node_driver::{NodeOperation, NodeOperationRequest};
+use crate::node_driver::{NodeDriver, NodeOperation, NodeOperationRequest};
 
 /// An etcd member's client, with the name of its node.
 type NodeNameAndEtcdClient = (String, Arc<EtcdMemberClient>);
@@ -96,8 +98,7 @@ impl StepExecutor {
         let send_before = self.clock.to_instant(step.start_deadline());
         let no_driver = || StepOutcome::Failed(format!("no node access is configured for {}", step.node()));
         let driver = self.clients.node_driver(step.cluster(), step.node()).ok_or_else(no_driver);
-        let request =
-            |operation| NodeOperationRequest { operation, send_before, timeout: step.action().configured_timeout() };
+        let operate = async |operation| self.operate_node(driver.clone()?, step, operation, send_before).await;
         let members = self.clients.etcd_member_clients(step.cluster());
         Ok(match step.action() {
             Action::OperateVm { operation, location, timeout } => {
@@ -133,26 +134,35 @@ impl StepExecutor {
                 let talos = self.clients.talos_client(step.cluster(), step.node()).ok_or_else(no_driver)?;
                 replace_member::run(&members, talos, step, &self.evidence_dir, *timeout).await
             }
-            Action::CollectDiagnostics => collect_evidence::run(driver?, step, &self.evidence_dir).await,
-            Action::RestartService { service, .. } => {
-                driver?.perform_operation(request(NodeOperation::RestartService(*service))).await
-            }
-            Action::StartService { service, .. } => {
-                driver?.perform_operation(request(NodeOperation::StartService(*service))).await
-            }
-            Action::RestartContainer { container, .. } => {
-                driver?.perform_operation(request(NodeOperation::RestartContainer(*container))).await
-            }
-            Action::AnnounceVip { .. } => driver?.perform_operation(request(NodeOperation::AnnounceVip)).await,
-            Action::RestartK3sOrRke2 { .. } => {
-                driver?.perform_operation(request(NodeOperation::RestartK3sOrRke2)).await
-            }
-            Action::RemoveVip { .. } => driver?.perform_operation(request(NodeOperation::RemoveVip)).await,
-            Action::RenewCertificates { .. } => {
-                driver?.perform_operation(request(NodeOperation::RenewCertificates)).await
-            }
-            Action::RebootNode { mode, .. } => driver?.perform_operation(request(NodeOperation::Reboot(*mode))).await,
+            Action::CollectDiagnostics => collect_evidence::run(driver.clone()?, step, &self.evidence_dir).await,
+            Action::RestartService { service, .. } => operate(NodeOperation::RestartService(*service)).await?,
+            Action::StartService { service, .. } => operate(NodeOperation::StartService(*service)).await?,
+            Action::RestartContainer { container, .. } => operate(NodeOperation::RestartContainer(*container)).await?,
+            Action::AnnounceVip { .. } => operate(NodeOperation::AnnounceVip).await?,
+            Action::RestartK3sOrRke2 { .. } => operate(NodeOperation::RestartK3sOrRke2).await?,
+            Action::RemoveVip { .. } => operate(NodeOperation::RemoveVip).await?,
+            Action::RenewCertificates { .. } => operate(NodeOperation::RenewCertificates).await?,
+            Action::RebootNode { mode, .. } => operate(NodeOperation::Reboot(*mode)).await?,
         })
+    }
+
+    async fn operate_node(
+        &self,
+        driver: &dyn NodeDriver,
+        step: &StepExecutionPermit,
+        operation: NodeOperation,
+        mut send_before: Instant,
+    ) -> Result<StepOutcome, StepOutcome> {
+        if let Some(apiserver) = self.clients.apiserver_client(step.cluster(), step.node())
+            && step.hands_over_vip()
+        {
+            let started_at = Instant::now();
+            hand_over_vip::run(driver, apiserver, send_before).await?;
+            tracing::info!(node = step.node(), "another node has taken the VIP");
+            send_before += started_at.elapsed();
+        }
+        let timeout = step.action().configured_timeout();
+        Ok(driver.perform_operation(NodeOperationRequest { operation, send_before, timeout }).await)
     }
 }
 

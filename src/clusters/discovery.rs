@@ -184,6 +184,12 @@ impl DiscoveredCluster {
         self.is_etcd_outside_kubeadm && self.datastore == DatastoreKind::StackedEtcd
     }
 
+    /// Whether the endpoint is a VIP, and a control plane node holds kube-vip's lease.
+    pub async fn uses_kube_vip(&self, client: &KubectlClient) -> bool {
+        let holder = api_objects::fetch_vip_lease_holder(client).await;
+        self.endpoint.is_vip() && self.nodes.iter().any(|node| Some(&node.name) == holder.as_ref())
+    }
+
     fn from_kubeconfig(client: &KubectlClient, now_ms: i64) -> DiscoveredCluster {
         // The users of kubeadm's admin.conf and super-admin.conf.
         let is_kubeadm = matches!(client.user_name(), Some("kubernetes-admin" | "kubernetes-super-admin"));

@@ -118,6 +118,10 @@ impl FleetClients {
         self.clusters.get(cluster)?.nodes.get(node)?.node_driver.as_deref()
     }
 
+    pub(crate) fn apiserver_client(&self, cluster: &str, node: &str) -> Option<&ApiServerClient> {
+        self.clusters.get(cluster)?.nodes.get(node)?.apiserver.as_deref()
+    }
+
     /// Returns the Talos client of a node.
     pub fn talos_client(&self, cluster: &str, node: &str) -> Option<&Arc<TalosClient>> {
         self.clusters.get(cluster)?.nodes.get(node)?.talos.as_ref()

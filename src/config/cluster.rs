@@ -132,17 +132,20 @@ pub(super) fn parse_cluster(
 fn parse_playbook_lists(reader: &YamlReader<'_>, map: &YamlMap<'_>, parsed: &mut ParsedCluster) {
     let simulation_only = map.get("arm-unproven").map(|node| parse_allowed_playbooks(reader, node)).unwrap_or_default();
     let keyword = recommended_playbooks::KEYWORD;
-    let is_recommended =
-        |node: &yaml::YamlNode| matches!(&node.value, yaml::YamlValue::Scalar(text) if text == keyword);
-    let allowed = match map.get("arm") {
-        Some(node) if is_recommended(node) => {
-            let names = parsed.config.recommended_playbooks().into_iter();
-            let unlisted = names.filter(|name| simulation_only.iter().all(|(listed, _)| listed != name));
-            unlisted.map(|name| (name.to_owned(), node.position)).collect()
+    let mut allowed = match map.get("arm") {
+        Some(node) if matches!(&node.value, yaml::YamlValue::Scalar(text) if text == keyword) => {
+            vec![(keyword.to_owned(), node.position)]
         }
         Some(node) => parse_allowed_playbooks(reader, node),
         None => Vec::new(),
     };
+    if let Some(index) = allowed.iter().position(|(name, _)| name == keyword) {
+        let position = allowed[index].1;
+        let is_unlisted = |name: &&str| allowed.iter().chain(&simulation_only).all(|(listed, _)| listed != name);
+        let names = parsed.config.recommended_playbooks().into_iter().filter(is_unlisted);
+        let recommended = Vec::from_iter(names.map(|name| (name.to_owned(), position)));
+        allowed.splice(index..=index, recommended);
+    }
     reader.check_unique("playbook", allowed.iter().chain(&simulation_only).map(|(name, position)| (name, *position)));
     parsed.allowed_playbook_positions = allowed.iter().chain(&simulation_only).map(|(_, position)| *position).collect();
     parsed.config.allowed_playbooks = allowed.into_iter().map(|(name, _)| name).collect();

@@ -312,8 +312,8 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
     optional(
         "arm",
         Either(&Keyword(|| vec![recommended_playbooks::KEYWORD]), &List(&Name, cluster::MAX_ALLOWED_PLAYBOOKS)),
-        "the playbooks that are allowed to run: `recommended`, or a list. Only for playbooks that were tested on real \
-         components",
+        "the playbooks that are allowed to run: `recommended`, or a list, which may include it. Only for playbooks \
+         that were tested on real components",
     ),
     optional(
         "arm-unproven",

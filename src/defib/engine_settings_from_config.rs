@@ -371,20 +371,24 @@ mod tests {
 
     #[test]
     fn allowlist_accepts_only_proven_playbooks() {
-        let (allowed, messages) = allowed_and_warnings("    arm: [restart-kubelet, reboot-runtime, revive-vip]", &[]);
+        let (allowed, messages) =
+            allowed_and_warnings("    arm: [restart-kubelet, reboot-runtime, reconnect-apiserver]", &[]);
         assert_eq!(allowed, ["restart-kubelet"]);
         let unproven = "lab: defib will not run reboot-runtime automatically: it has been tested only in simulation \
             or with mock components. To allow it, move it from `arm` to `arm-unproven`";
         assert_eq!(messages[1], unproven);
-        assert!(messages[0].starts_with("lab: defib will not run revive-vip automatically: "), "{messages:?}");
+        assert!(messages[0].starts_with("lab: defib will not run reconnect-apiserver automatically: "), "{messages:?}");
         assert_eq!(messages.len(), 2);
     }
 
     #[test]
     fn arm_unproven_allows_unproven_playbooks() {
         let (allowed, messages) =
-            allowed_and_warnings("    arm: []\n    arm-unproven: [reboot-runtime, revive-vip]", &[]);
-        assert_eq!((allowed, messages), (["revive-vip", "reboot-runtime"].map(str::to_owned).to_vec(), Vec::new()));
+            allowed_and_warnings("    arm: []\n    arm-unproven: [reboot-runtime, reconnect-apiserver]", &[]);
+        assert_eq!(
+            (allowed, messages),
+            (["reconnect-apiserver", "reboot-runtime"].map(str::to_owned).to_vec(), Vec::new())
+        );
     }
 
     #[test]

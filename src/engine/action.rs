@@ -100,7 +100,7 @@ pub enum Action {
         /// Timeout of the call.
         timeout: Duration,
     },
-    /// Removes the VIP from the network interface of a node that should no longer hold it.
+    /// Removes the VIP from the network interface of a node that should no longer hold it, and restarts its kube-vip.
     RemoveVip {
         /// Timeout of the call.
         timeout: Duration,

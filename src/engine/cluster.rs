@@ -40,6 +40,7 @@ pub(crate) mod probe_burst;
 mod reconfigure;
 mod remedies;
 mod renewal_verification;
+mod repair_order;
 mod rule_applicability;
 mod run_phases;
 mod run_proposals;

@@ -1,7 +1,8 @@
 //! Evidence for operators: the logs of the failing components, what differs on the failing node, and what has changed.
 //!
 //! The reports are kept outside the observation store, so they cannot start an action. Only a rejected setting
-//! reaches the store, where it blocks a restart, and a repeated denial, which is a finding.
+//! reaches the store, where it blocks a restart, and a repeated denial or the state of the VIP's manager, which are
+//! findings.
 
 mod config_changes;
 mod consumers;

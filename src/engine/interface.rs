@@ -9,3 +9,4 @@ pub mod saved_state;
 pub mod settings;
 pub mod status;
 pub mod verdict;
+pub mod vip_manager;

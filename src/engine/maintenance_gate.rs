@@ -14,6 +14,7 @@ use crate::finding::{FindingSubject, RuleVerdict};
 use crate::interface::maintenance_gate::{GateCheck, GateOutcome, MaintenanceGate, NodeGate};
 use crate::interface::settings::Datastore;
 use crate::interface::status::RunStatus;
+use crate::interface::vip_manager::VipManagerState;
 use crate::observation::{EtcdMembers, NodeName, ProbeData, ProbeKind, RequiredProbes, TargetInCluster};
 use crate::playbook::Playbook;
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
@@ -157,15 +158,25 @@ fn check_vip(view: &ClusterView<'_>, node: &NodeName) -> CheckResult {
     if !matches!(lookup.probe_data(), Some(ProbeData::Vip(vip)) if vip.is_ready) {
         return (GateOutcome::Failed, reason!("the API is not ready at the VIP"));
     }
-    let can_take_over = |peer: &&NodeName| {
+    let runs_its_services = |peer: &&NodeName| {
         let subject = FindingSubject::Node((*peer).clone());
         let finding_was_open = false;
         let verdicts = [&HAPROXY_RULE, &KEEPALIVED_RULE].map(|rule| rule.assess(view, &subject, finding_was_open));
         !view.uses_ssh() || verdicts.iter().all(|verdict| matches!(verdict, RuleVerdict::ConditionAbsent))
     };
-    match ready_peers(view, node).find(can_take_over) {
-        Some(peer) => (GateOutcome::Passed, reason!("the VIP is working, and {peer} can serve it", peer)),
-        None => (GateOutcome::Failed, reason!("no other node is known to be able to serve the VIP")),
+    let Some(peer) = ready_peers(view, node).filter(runs_its_services).find(|peer| view.can_take_vip(peer)) else {
+        return (GateOutcome::Failed, reason!("no other node is known to be able to serve the VIP"));
+    };
+    match view.vip_manager().filter(|provider| view.vip_manager_state(*provider, peer) == VipManagerState::Unknown) {
+        Some(provider) => (
+            GateOutcome::Passed,
+            reason!(
+                "the VIP is working, but defib cannot see {service} on {peer}",
+                service = provider.program_name(),
+                peer
+            ),
+        ),
+        None => (GateOutcome::Passed, reason!("the VIP is working, and {peer} can serve it", peer)),
     }
 }
 

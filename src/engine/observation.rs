@@ -46,7 +46,7 @@ pub use component_report::{
 };
 pub use consistency::{BootProblems, NodeConsistency, ResourceUsage, ServiceAccountKeys, are_disjoint};
 pub use container_exit::{ContainerExit, ExitCause};
-pub use control_plane_objects::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
+pub use control_plane_objects::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit, VipLease};
 pub use counters::{CounterIncrease, CounterKind, CounterSample};
 pub use etcd_data_version::{ClusterUid, EtcdDataVersion};
 pub use hypervisor::{

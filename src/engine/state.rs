@@ -20,3 +20,4 @@ pub(crate) mod probe_lookup;
 pub mod quantile;
 pub mod store;
 pub mod view;
+pub(crate) mod vip_manager_history;

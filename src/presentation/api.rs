@@ -36,6 +36,7 @@ mod runs;
 mod state;
 mod status_cell;
 mod topology;
+mod vip_manager;
 mod workers;
 
 pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
@@ -73,6 +74,7 @@ pub use state::{
 pub(crate) use state::{findings_to_json, incident_to_json, repair_regression_to_json};
 pub(crate) use status_cell::{StatusCell, is_finding_in_layer, unconfigured_probe};
 pub use topology::ClusterTopologyJson;
+pub use vip_manager::VipManagerJson;
 pub use workers::WorkersJson;
 
 /// The API version. Within a version, fields may be added, but never renamed or removed.

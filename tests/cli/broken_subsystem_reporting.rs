@@ -66,7 +66,7 @@ fn broken_subsystems_reported_until_fixed() {
 fn ineffective_playbook_allowlist_is_reported() {
     let env = CliTestEnv::new();
     let original = env.read_config();
-    env.write_config(original.replace("[restart-kubelet]", "[revive-vip]"));
+    env.write_config(original.replace("[restart-kubelet]", "[reboot-runtime]"));
     assert!(env.stdout_of(&["check", "--output", "json"]).contains("playbook-not-allowed"));
     let _daemon = env.start_daemon();
     let evidence = || finding_evidence(&env, "playbook-not-allowed");

@@ -84,6 +84,21 @@ fn recommended_playbooks_are_fixed_and_can_all_run() {
 }
 
 #[test]
+fn the_playbooks_for_kube_vip_are_proven_but_allowed_only_by_name() {
+    let automatic = |arm: &str| {
+        let keys =
+            format!("arm: {arm}, distribution: kubeadm, {SSH}, {ETCD}, vip: 127.0.0.2:6443, vip-provider: kube-vip");
+        let [stdout, stderr] = check_cluster("act", &keys);
+        assert_eq!(stderr, "");
+        let (_, rest) = stdout.split_once("can run automatically:").unwrap();
+        let names = rest.split_once('.').unwrap().0;
+        ["restart-kubelet", "revive-vip", "remove-stale-vip"].map(|name| names.contains(name))
+    };
+    assert_eq!(automatic("recommended"), [true, false, false]);
+    assert_eq!(automatic("[recommended, revive-vip, remove-stale-vip, restart-kubelet]"), [true; 3]);
+}
+
+#[test]
 fn config_check_omits_the_playbooks_of_other_vip_providers() {
     let keys = format!("arm: recommended, distribution: kubeadm, {SSH}, vip: 127.0.0.2:6443, vip-provider: kube-vip");
     let [stdout, _] = check_cluster("act", &keys);
@@ -293,11 +308,11 @@ fn ineffective_playbook_allowlist_suggests_fix() {
         env.write_config(text.replace("arm: [restart-kubelet]", lines));
         env.run_defib(&["config", "check", "--without-credentials"])
     };
-    let (code, stdout, stderr) = check("arm: [revive-vip, restart-kubelet]");
+    let (code, stdout, stderr) = check("arm: [reboot-runtime, restart-kubelet]");
     assert!(code == EXIT_USAGE && stdout.is_empty() && stderr.contains("review the playbooks"), "{stderr}");
     let lines = stderr.split_once("in cluster \"prod\", set `").unwrap().1;
     let (code, stdout, stderr) = check(lines.replace("` and `", "\n    ").trim_end_matches(['`', '\n']));
-    assert!(code == 0 && stdout.contains("allows restart-kubelet, revive-vip"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("allows restart-kubelet, reboot-runtime"), "{stdout}{stderr}");
 }
 
 #[test]

@@ -460,10 +460,7 @@ fn printed_approve_command_works_verbatim() {
     let (code, text, stderr) = run_in_shell(&printed);
     assert_eq!(code, 0, "{text}{stderr}");
     let rest = collapse_whitespace(&lines.collect::<Vec<_>>().join(" "));
-    assert!(
-        rest.contains("restarted kube-vip on cp") && rest.contains("this playbook has been tested only in simulation"),
-        "{rest}"
-    );
+    assert!(rest.contains("restarted kube-vip on cp") && !rest.contains("tested only in simulation"), "{rest}");
     assert!(child.0.wait().unwrap().success());
 }
 

@@ -89,11 +89,12 @@ const ENGINE_LAYERS: &[&str] = &[
     "interface::command interface::record interface::event",
     // Action history and settings.
     "safety::action_ledger interface::saved_state safety::maintenance_window interface::settings",
+    "interface::vip_manager",
     // Observed state.
     "state::node_map state::endpoint_history state::pod_restarts",
     "state::quantile state::probe_history state::apiserver_etcd_access_failures",
     "state::apiserver_exits state::etcd_read_stalls state::etcd_data_history",
-    "state::counter_streaks state::denials state::node_baselines",
+    "state::counter_streaks state::denials state::node_baselines state::vip_manager_history",
     "state::etcd_member_liveness state::apiserver_failures state::etcd_membership state::pod_start_failures",
     "state::store state::probe_lookup state::view",
     "diagnosis incident incident::etcd_restore_plan interface::component_evidence",

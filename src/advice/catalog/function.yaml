@@ -23,6 +23,8 @@ findings:
   vip-assigned-twice:
     - when: [talos]
       steps: [talos-list-vip-holders, check-vip-holder-connectivity]
+    - when: [stale-holder-known]
+      steps: [remove-stale-vip]
     - steps: [list-vip-holders, check-vrrp, remove-stale-vip]
 
 steps:

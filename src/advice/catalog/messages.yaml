@@ -107,6 +107,12 @@ messages:
   - class: rejected-token
     phrases: [invalid bearer token]
   - class: node-address
+    phrases: [is not valid interface]
+    problem: that the node lacks the VIP's interface
+    text: Set `vip_interface` in kube-vip's manifest to the interface that has the node's address. To list them, run
+    command: ip -brief address
+    needs: [shell]
+  - class: node-address
     phrases: [cannot assign requested address, network is unreachable, default route, link not found,
       no such network interface, find interface, no suitable node ip, 'host''s network interfaces',
       non-existent interface]

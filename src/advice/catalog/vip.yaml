@@ -29,6 +29,21 @@ findings:
     - when: [talos]
       steps: [bypass-vip, talos-find-vip-holder, talos-check-vip-holder]
     - steps: [bypass-vip, find-vip-holder, check-vip-manager-logs]
+  kube-vip-down:
+    - when: [talos]
+      steps: [talos-check-kube-vip-logs, correct-kube-vip, forget-kube-vip]
+    - when: [stale-holder-known]
+      steps: [remove-stale-vip, check-vip-manager-logs, correct-kube-vip]
+    - when: [kubeadm]
+      steps: [check-vip-manager-logs, correct-kube-vip, reset-backoff]
+    - steps: [check-vip-manager-logs, correct-kube-vip, forget-kube-vip]
+  kube-vip-denied: [restore-kube-vip-role, renew-kube-vip-credential]
+  kube-vip-stuck: [restart-stuck-kube-vip]
+  kube-vip-lease-short: [lengthen-kube-vip-lease]
+  vip-cannot-fail-over:
+    - when: [kube-vip]
+      steps: [keep-vip-holder, correct-kube-vip, forget-kube-vip]
+    - steps: [keep-vip-holder, add-vip-to-every-node]
   vip-hidden: [check-vip-from-other-host, check-path-to-vip]
   vip-refuses: [bypass-vip, check-vip-backend]
   vip-on-sick-node:
@@ -72,6 +87,57 @@ steps:
     needs: [peers]
     variants:
       - { when: [keepalived], omit: true }
+      - when: [stale-holder-known]
+        text: On {stale-holder}, remove the address, as root
+        command: ip address del {vip-address}/32 dev {vip-interface}
+        note: If kube-vip runs there, restart it.
+        needs: [peers]
+  correct-kube-vip:
+    kind: fix
+    text: >-
+      Check that every control plane node has kube-vip's static pod or DaemonSet pod, with an image that exists and a
+      `vip_interface` that the node has.
+  forget-kube-vip:
+    kind: inspect
+    if-cause-unknown: true
+    text: If kube-vip no longer manages the VIP, set `vip-provider` in defib.yaml.
+  restore-kube-vip-role:
+    kind: fix
+    text: >-
+      For "forbidden", restore the ClusterRoleBinding of the user in the log. A DaemonSet has its own. For
+      `kubernetes-admin`, run this on the node that has `super-admin.conf`, as root
+    command: >-
+      kubectl --kubeconfig /etc/kubernetes/super-admin.conf -s https://{ready}:{port} create clusterrolebinding
+      kubeadm:cluster-admins --clusterrole cluster-admin --group kubeadm:cluster-admins
+    needs: [any-apiserver]
+    variants:
+      - unless: [kubeadm]
+        text: For "forbidden", restore the ClusterRole and the ClusterRoleBinding of kube-vip's service account.
+  renew-kube-vip-credential:
+    kind: fix
+    text: >-
+      For "Unauthorized", renew kube-vip's credential if it has expired. Then restart kube-vip, which reads it only once.
+  restart-stuck-kube-vip:
+    kind: fix
+    actions: [restart-container kube-vip]
+    text: Restart kube-vip on each affected node, as root, and on the holder of a working VIP last
+    command: >-
+      crictl stop --timeout 2 $(crictl ps -q --name '^kube-vip$' --label io.kubernetes.pod.namespace=kube-system)
+    needs: [shell]
+    variants:
+      - unless: [kubeadm]
+        text: Restart the kube-vip container on each affected node, and on the holder of a working VIP last.
+  lengthen-kube-vip-lease:
+    kind: fix
+    text: >-
+      In kube-vip's manifest, set `vip_leaseduration` to 15, `vip_renewdeadline` to 10 and `vip_retryperiod` to 2, one
+      node at a time. The VIP then takes 15 s to leave a node that has failed.
+  keep-vip-holder:
+    kind: inspect
+    text: Do not restart the node that holds the VIP until another node can take it.
+  add-vip-to-every-node:
+    kind: fix
+    text: Configure the VIP on every control plane node, and check that its manager runs there.
   bypass-vip:
     kind: inspect
     text: As a workaround, connect directly to a control plane node

@@ -100,6 +100,11 @@ async fn fetch_distribution_objects(client: &KubectlClient, node: Option<SocketA
     objects.has_etcd_pods = !items(etcd_pods).is_empty();
 }
 
+pub(super) async fn fetch_vip_lease_holder(client: &KubectlClient) -> Option<String> {
+    let response = get(client, None, crate::probing::VIP_LEASE_PATH, StallExcludingInstant::now() + REQUEST_TIMEOUT);
+    Some(parse_json(response.await.ok()?).ok()?["spec"]["holderIdentity"].as_str()?.to_owned())
+}
+
 /// Returns whether `/readyz` shows that the API server can use etcd.
 pub(super) async fn passes_etcd_check(client: &KubectlClient, node: Option<SocketAddr>) -> bool {
     let response = get(client, node, "/readyz", StallExcludingInstant::now() + REQUEST_TIMEOUT).await;

@@ -13,10 +13,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{ControlPlaneObjects, NodeAccessLevel, NodeName, ProbeData, ProbeOutcome};
+use defib_engine::observation::{ControlPlaneObjects, NodeName, ProbeData, ProbeOutcome};
 use defib_system::timeout_clock::StallExcludingInstant;
 use tokio::sync::Mutex;
 
+pub(crate) use self::object_poller::VIP_LEASE_PATH;
 use self::object_poller::{ConfiguredNode, ObjectPoller};
 use super::readiness::Readiness;
 use crate::client::kubernetes::ApiServerClient;
@@ -49,12 +50,10 @@ impl ControlPlaneObjectsProbe {
             let client = cluster.nodes.get(&node.name)?.apiserver.clone()?;
             Some(ApiServerNode { name: node.name.clone(), address: node.address, client })
         };
-        let ssh_access = cluster.config.ssh.as_ref().map(defib_config::SshConfig::access_level);
-        let can_remove_vip = cluster.config.vip.is_some() && ssh_access > Some(NodeAccessLevel::Read);
         ControlPlaneObjectsProbe {
             apiservers: cluster.config.nodes.iter().filter_map(with_client).collect(),
             readiness,
-            state: Mutex::new((ObjectPoller::new(can_remove_vip), 0)),
+            state: Mutex::new((ObjectPoller::new(cluster.config.vip.is_some()), 0)),
             etcd_reports_leases_from: cluster.etcd_credential.as_ref().map(|_| Instant::now() + LEASE_HANDOVER_TIME),
         }
     }

@@ -18,8 +18,16 @@ struct PlaybookChange {
     current: &'static str,
 }
 
-const CHANGES_SINCE_RELEASE: &[PlaybookChange] =
-    &[PlaybookChange { playbook: "release-vip", released: "per-node: 1 per 1h", current: "per-node: 2 per 1h" }];
+const CHANGES_SINCE_RELEASE: &[PlaybookChange] = &[
+    PlaybookChange { playbook: "release-vip", released: "per-node: 1 per 1h", current: "per-node: 2 per 1h" },
+    PlaybookChange {
+        playbook: "remove-stale-vip",
+        released: "vip-split, for: 15s",
+        current: "vip-assigned-twice, for: 10s",
+    },
+    PlaybookChange { playbook: "remove-stale-vip", released: "within: 120s", current: "within: 60s" },
+    PlaybookChange { playbook: "remove-stale-vip", released: "[ ", current: "[ vip-assigned-twice, " },
+];
 
 /// The test lab runs real etcd, kubelets and API servers. A `drill` test reproduces a whole outage there.
 const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
@@ -105,7 +113,8 @@ const LAB_TESTED_PLAYBOOKS: &[(&str, PlaybookTestEvidence)] = &[
     ("restart-stale-apiserver", tested_over_ssh("kubeadm::restarts_stale_apiservers")),
     ("promote-learner", tested_over_ssh("kubeadm::repairs_etcd_members")),
     ("remove-stale-learner", tested_over_ssh("kubeadm::removes_stale_learner")),
-    ("remove-stale-vip", tested_over_ssh("kubeadm::removes_stale_vip")),
+    ("remove-stale-vip", tested_with_kube_vip("kube_vip::removes_vip_from_frozen_holder")),
+    ("revive-vip", tested_with_kube_vip("kube_vip::revives_lost_vip")),
     ("stop-old-apiserver", tested_over_ssh("kubeadm::stops_old_apiserver")),
     ("announce-vip", tested_over_ssh("kubeadm::announces_vip")),
     ("renew-certificates", tested_over_ssh("kubeadm::renews_certificates")),
@@ -139,6 +148,14 @@ const fn tested_with_simulated_bmc() -> PlaybookTestEvidence {
     }
 }
 
+const fn tested_with_kube_vip(test_name: &'static str) -> PlaybookTestEvidence {
+    PlaybookTestEvidence::LabTested {
+        test_name,
+        test_run_summary: "on a real kubeadm cluster with real kube-vip, five times in a row",
+        is_tested_on_kubeadm: true,
+    }
+}
+
 const fn tested_over_ssh(test_name: &'static str) -> PlaybookTestEvidence {
     PlaybookTestEvidence::LabTested {
         test_name,
@@ -166,8 +183,9 @@ pub(super) fn find_playbook_test_evidence(playbook: &Playbook, text: &str) -> Pl
 pub(super) fn is_unmodified_builtin(name: &str, text: &str) -> bool {
     let is_copy_of = |original: &str| original == text || normalized_tokens(original).eq(normalized_tokens(text));
     builtin_playbook_yaml(name).is_some_and(|builtin| {
-        let mut changes = CHANGES_SINCE_RELEASE.iter().filter(|change| change.playbook == name);
-        is_copy_of(builtin) || changes.any(|change| is_copy_of(&builtin.replace(change.current, change.released)))
+        let changes = CHANGES_SINCE_RELEASE.iter().filter(|change| change.playbook == name);
+        let undo = |text: String, change: &PlaybookChange| text.replace(change.current, change.released);
+        is_copy_of(builtin) || is_copy_of(&changes.fold(builtin.to_owned(), undo))
     })
 }
 

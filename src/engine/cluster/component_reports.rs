@@ -19,6 +19,7 @@ impl ClusterEngine {
         let read_at = now.wall.earlier_by(now.monotonic.duration_since(observation.sent_at));
         let ObservationState { component_evidence, store, .. } = &mut self.observation_state;
         store.denials.record_report(node, &report, observation.sent_at);
+        store.vip_manager_history.record_report(node, &report, observation.sent_at);
         let changes = component_evidence.record_report(node, report, read_at);
         store.change_tracker.add_changes(changes);
         store.rejected_settings.insert(node.clone(), component_evidence.rejected_settings(node));

@@ -26,7 +26,8 @@ const OPENING_DELAY: Duration = Duration::from_secs(6);
 /// Returns when a finding opens whose condition was present from the start; `None` if its usual delay applies.
 pub(super) fn opening_time(view: &ClusterView<'_>, rule: &DiagnosisRule) -> Option<MonotonicTime> {
     let delay = if rule.severity == Severity::Advice { Duration::ZERO } else { OPENING_DELAY };
-    (view.is_first_look() && rule.normal_duration().is_none()).then(|| view.observations.watched_since + delay)
+    (view.is_first_look() && rule.normal_duration().is_none_or(|normal| normal < delay))
+        .then(|| view.observations.watched_since + delay)
 }
 
 /// Returns the probes without any result so far. Until they have one, no condition that they may show is ruled out.

@@ -7,6 +7,7 @@ use crate::diagnosis::etcd::{leader_flapping, slow_disk};
 use crate::diagnosis::host::template_values;
 use crate::diagnosis::host::vm_lacks_cpu_priority::has_cpu_priority;
 use crate::diagnosis::placeholders::PlaceholderValues;
+use crate::diagnosis::vip::multiple_holders;
 use crate::diagnosis::{self, Component, oom_analysis};
 use crate::finding::FindingKey;
 use crate::interface::status::{MetricThresholds, NodeMetrics};
@@ -36,7 +37,9 @@ pub(crate) fn next_step_placeholders(
     key: &FindingKey,
 ) -> (Option<u64>, Option<u64>, PlaceholderValues) {
     let (Some(rule), Some(node)) = (diagnosis::find_rule(key.rule_name), key.subject.node()) else {
-        return Default::default();
+        let is_about_holders = key.rule_name == multiple_holders::ADDRESS_RULE.name;
+        let values = is_about_holders.then(|| multiple_holders::placeholder_values(view));
+        return (None, None, values.unwrap_or_default());
     };
     let is_about_memory =
         matches!(rule.component, Component::Memory | Component::EtcdMemory | Component::ApiserverMemory);
@@ -54,6 +57,7 @@ pub(crate) fn next_step_placeholders(
 fn node_placeholder_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
     let mut values = oom_analysis::memory_placeholder_values(view, node, oom_killed::longest_oom_kill_lookback(view));
     values.extend(template_values::host_placeholder_values(view, node));
+    values.extend(multiple_holders::placeholder_values(view));
     values
 }
 

@@ -70,6 +70,7 @@ impl ClusterEngine {
             if playbook.is_manual_only() && !is_running(playbook) {
                 continue;
             }
+            let first_index = evaluations.len();
             for &(key, tracked) in &open_findings {
                 if std::ptr::eq(tracked.rule, playbook.trigger.rule)
                     && let Some(evaluation) = self.evaluate_for_finding(view, playbook, key, tracked, now)
@@ -78,6 +79,7 @@ impl ClusterEngine {
                     evaluations.push(evaluation);
                 }
             }
+            self.order_by_turn(&view, &mut evaluations[first_index..]);
             // The node of a run in progress is evaluated even if its finding has just closed.
             if let Some(run) = &self.run_state.active_run
                 && run.playbook.name == playbook.name

@@ -5,7 +5,6 @@
 
 use super::ClusterEngine;
 use super::active_run::ActiveRun;
-use crate::action::RestartableContainer;
 use crate::diagnosis::apiserver::{certificate_expiring, controller_manager_down, scheduler_down};
 use crate::diagnosis::{DiagnosisRule, tls_endpoints, vip};
 use crate::observation::{
@@ -21,23 +20,23 @@ pub(super) const RENEWAL_PROBE_KINDS: [ProbeKind; 2] = [ProbeKind::Certificates,
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeStateBeforeStep {
     is_apiserver_ready: bool,
+    pub(super) holds_vip_lease: bool,
     container_ids: Vec<String>,
 }
 
 impl NodeStateBeforeStep {
     pub(super) fn of_node(view: &ClusterView<'_>, node: &NodeName) -> NodeStateBeforeStep {
         let container_ids = running_containers(view, node).map(|container| container.id.clone()).collect();
-        NodeStateBeforeStep { is_apiserver_ready: view.is_apiserver_ready(node), container_ids }
+        NodeStateBeforeStep {
+            is_apiserver_ready: view.is_apiserver_ready(node),
+            holds_vip_lease: view.holds_vip_lease(node),
+            container_ids,
+        }
     }
 }
 
 fn running_containers<'a>(view: &ClusterView<'a>, node: &NodeName) -> impl Iterator<Item = &'a PodContainer> + use<'a> {
     view.node_probe_data::<Vec<PodContainer>>(node).into_iter().flatten().filter(|container| container.is_running)
-}
-
-fn has_kube_vip(view: &ClusterView<'_>, node: &NodeName) -> bool {
-    let mut containers = view.node_probe_data::<Vec<PodContainer>>(node).into_iter().flatten();
-    containers.any(|container| container.name == RestartableContainer::KubeVip.name())
 }
 
 impl ClusterEngine {
@@ -72,7 +71,8 @@ impl ClusterEngine {
             return must_serve.then_some("still has no ready API server");
         }
         // kube-vip takes its lease through the local API server, with the renewed admin.conf.
-        if view.is_apiserver_ready(node) && has_kube_vip(view, node) && is_present(&vip::lost::RULE) {
+        let has_kube_vip = view.is_kube_vip_container_running(node).is_some();
+        if view.is_apiserver_ready(node) && has_kube_vip && is_present(&vip::lost::RULE) {
             return Some("has new certificates, but the VIP is still down");
         }
         let is_lease_stale = is_present(&controller_manager_down::RULE) || is_present(&scheduler_down::RULE);

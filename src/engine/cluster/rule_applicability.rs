@@ -1,6 +1,7 @@
 //! Turns off the diagnosis rules about servers that a cluster or a node does not run. Their findings are absent, not
 //! unknown. A *stacked* node runs both an API server and etcd.
 
+use super::repair_order::turn_of;
 use crate::diagnosis::etcd::voter_gone::gone_voters;
 use crate::diagnosis::{Component, DiagnosisRule, RuleTag};
 use crate::finding::{FindingSubject, StackLayer};
@@ -35,13 +36,15 @@ pub(super) fn applies_to_roles(rule: &DiagnosisRule, roles: NodeRoles) -> bool {
 }
 
 /// Returns what a playbook can be run on: the nodes that can have its finding or, for a removal, the voters that are
-/// gone.
+/// gone. The one that should go first comes first.
 pub(super) fn playbook_targets(view: &ClusterView<'_>, playbook: &Playbook) -> Vec<NodeName> {
     if playbook.removes_voter() {
         return gone_voters(view).into_iter().map(|voter| voter.name).collect();
     }
     let applies = |node: &&NodeName| applies_to_roles(playbook.trigger.rule, view.settings.topology.roles(node));
-    view.nodes().iter().filter(applies).cloned().collect()
+    let mut nodes = Vec::from_iter(view.nodes().iter().filter(applies).cloned());
+    nodes.sort_by_key(|node| turn_of(view, playbook, node));
+    nodes
 }
 
 /// Whether a verdict is unknown only for lack of a result from a server that does not exist.

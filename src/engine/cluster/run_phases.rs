@@ -9,6 +9,7 @@ use super::active_run::{ActiveRun, INFREQUENT_PROBE_INTERVAL, PREFLIGHT_TTL, Run
 use super::playbook_selection::PlaybookEvaluation;
 use super::preflight::PreflightProgress;
 use super::renewal_verification::NodeStateBeforeStep;
+use super::repair_order::must_hand_over_vip;
 use super::{ClusterEngine, PollContext};
 use crate::action::ActionOnNode;
 use crate::action::{Action, ActionRiskLevel, VmLocation};
@@ -297,11 +298,13 @@ impl ClusterEngine {
         self.run_state
             .in_flight_steps
             .insert(id.clone(), ActionOnNode { action: action.clone(), node: run.target_node.clone() });
+        let hands_over_vip = must_hand_over_vip(&self.cluster_view(poll), &action, &run.target_node);
         poll.output.steps_to_start.push(StepExecutionPermit::new(
             id,
             self.id.clone(),
             run.target_node.clone(),
             action,
+            hands_over_vip,
             poll.now.monotonic,
         ));
     }

@@ -9,6 +9,7 @@ use super::leadership_transfer::remaining_leader_move_problem;
 use super::renewal_verification::RENEWAL_PROBE_KINDS;
 use super::{ClusterEngine, PollContext};
 use crate::action::Action;
+use crate::action::RestartableContainer::KubeVip;
 use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::apiserver::{down, hung};
 use crate::diagnosis::etcd::{voter_gone, voter_state};
@@ -107,6 +108,13 @@ impl ClusterEngine {
             && view.reports_holding_vip(&run.target_node) != Some(false)
         {
             return Some("may still hold the VIP");
+        }
+        // Another node needed this restart only if it released the lease.
+        if matches!(run.playbook.mutating_step(), Some(Action::RestartContainer { container: KubeVip, .. }))
+            && !run.node_state_before_step.holds_vip_lease
+            && view.vip_holder().is_some_and(|holder| *holder != run.target_node)
+        {
+            return Some("has not taken the VIP, which returned on another node without this repair,");
         }
         let has_quorum = view.is_any_etcd_member_serving() || !view.settings.topology.has_etcd();
         // A transfer takes the slow node out of the write path, but does not make that node faster.

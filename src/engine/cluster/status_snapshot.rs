@@ -71,6 +71,7 @@ impl ClusterEngine {
             unacknowledged_repair_regression: self.past_runs.circuit_breaker.unacknowledged_regression().cloned(),
             active_pauses: self.operator_commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
             vip_holder: self.cluster_view(poll).vip_holder().cloned(),
+            vip_manager: self.cluster_view(poll).vip_manager_status(),
             load_balancer_port: self.cluster_view(poll).load_balancer_port(),
             api_route: self.route_selector.current_route().clone(),
             node_metrics: node_metrics::collect_node_metrics(&self.cluster_view(poll)),

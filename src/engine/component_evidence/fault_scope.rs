@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::diagnosis::component_programs::{dependencies, own_programs};
 use crate::diagnosis::{self, Component, FailureMode, ObservedNodeCondition, RuleTag};
 use crate::finding::{FindingKey, Severity, StackLayer};
+use crate::interface::settings::VipProvider;
 use crate::interface::status::{ClusterStatus, Finding};
 use crate::observation::NodeName;
 use crate::observation::NodeProgram::{self, Etcd, K3s};
@@ -53,7 +54,8 @@ impl FaultScope {
         let failures = || status.findings.iter().filter(|finding| finding.severity.is_outage_or_degraded());
         let affects = |key: &FindingKey, node: &NodeName| key.subject.node().is_none_or(|subject| subject == node);
         let predates_monitoring = began_at <= monitored_since.later_by(STARTUP_PERIOD);
-        let instances = failures().filter(|finding| finding.key.rule_name == root.rule_name);
+        let has_failed = |it: &&Finding| it.severity.is_outage_or_degraded() || component == Component::VipManager;
+        let instances = status.findings.iter().filter(has_failed).filter(|it| it.key.rule_name == root.rule_name);
         let last_success_at = instances.map(Finding::present_since).min();
         let mut scope = FaultScope {
             last_success_at: last_success_at.filter(|at| *at > monitored_since.later_by(STARTUP_PERIOD)),
@@ -85,6 +87,11 @@ impl FaultScope {
             if matches!(component, Component::EtcdMember | Component::EtcdMembership) {
                 scope.add_logs(node, &[Etcd, K3s], LogRelevance::Affected);
             }
+        }
+        if status.vip_manager.as_ref().is_some_and(|manager| manager.provider == VipProvider::KubeVip)
+            && component.spec().layer == StackLayer::Vip
+        {
+            scope.relevant_logs.retain(|(_, program), _| *program != NodeProgram::Keepalived);
         }
         Some(scope)
     }

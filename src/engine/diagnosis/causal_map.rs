@@ -117,7 +117,10 @@ components! {
     Scheduler "kube-scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
         Direct [Cpu, Memory, EtcdWal], NeededToKeepRunning [ContainerRuntime, Kubelet];
     NodeLeases "the node leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
-    Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, NodeLeases];
+    VipManager "the VIP manager", Vip, AnyNode, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Memory],
+        NeededToKeepRunning [ContainerRuntime, Kubelet];
+    Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver],
+        Direct [Cpu, Network, NodeLeases, VipManager];
 }
 
 /// The closure of the [`DependencyKind::Transitive`] dependencies, indexed by dependent, then by dependency.
@@ -322,10 +325,16 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
         rationale: "defib writes and reads with its certificate.",
     },
     LinkOverride {
+        causes: &[&etcd::slow_disk::RULE, &etcd::cpu_or_disk_starved::RULE],
+        effects: &[&vip::lost::RULE, &vip::flapping::RULE],
+        replacement_link: Some(CausalLink::IfCauseRecentOrSevere),
+        rationale: "kube-vip and Talos give up the VIP if etcd does not commit their renewal in time.",
+    },
+    LinkOverride {
         causes: &[&vip::multiple_holders::RULE],
         effects: &[&vip::multiple_holders::ADDRESS_RULE],
         replacement_link: Some(CausalLink::RegardlessOfOrder),
-        rationale: "Both report the same fault. The repair belongs to the one that clients can notice.",
+        rationale: "Both report the same fault, and clients notice the first.",
     },
     LinkOverride {
         causes: &[&host::vm_under_maintenance::RULE],
@@ -362,7 +371,7 @@ pub static CAUSAL_LINK_OVERRIDES: &[LinkOverride] = &[
             &machine::haproxy_or_keepalived_down::HAPROXY_RULE,
             &machine::haproxy_or_keepalived_down::KEEPALIVED_RULE,
         ],
-        effects: &[&vip::load_balancer_down::RULE, &vip::lost::RULE],
+        effects: &[&vip::load_balancer_down::RULE, &vip::lost::RULE, &vip::cannot_fail_over::RULE],
         replacement_link: Some(CausalLink::RegardlessOfOrder),
         rationale: "On a control plane node, HAProxy and keepalived provide the control plane endpoint.",
     },

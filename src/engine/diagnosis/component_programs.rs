@@ -17,6 +17,7 @@ pub fn own_programs(component: Component) -> &'static [NodeProgram] {
         (Component::Machine | Component::TalosApi, _) => &[Talos],
         (Component::ContainerRuntime, _) => &[Containerd, CriO, K3s, Rke2],
         (Component::Kubelet | Component::NodeLeases, _) => &[Kubelet, K3s, Rke2],
+        (Component::VipManager, _) => &[KubeVip],
         (Component::Haproxy, _) => &[Haproxy],
         (Component::Keepalived, _) => &[Keepalived],
         (Component::ControllerManager, _) => &[ControllerManager, K3s],

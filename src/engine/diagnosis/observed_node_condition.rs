@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::action::RestartableContainer;
 use crate::diagnosis::apiserver::is_vip_ready;
 use crate::diagnosis::etcd::voter_state;
 use crate::diagnosis::etcd::{data_copies, data_lost, force_new_cluster};
@@ -10,11 +9,11 @@ use crate::diagnosis::machine::{disk_failing, unreachable};
 use crate::diagnosis::vip::manager;
 use crate::finding::RuleVerdict;
 use crate::interface::settings::VipProvider;
+use crate::observation::EtcdStatus;
 use crate::observation::{
     APISERVER_POD_NAME, LifecycleStage, MachineMetrics, NodeName, NodeServices, PodStartFailureKind, ProbeKind,
     ServiceState, VirtualMachine, VmState,
 };
-use crate::observation::{EtcdStatus, PodContainer, ServiceRole};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
 
@@ -61,7 +60,7 @@ pub enum ObservedNodeCondition {
     ForcesNewEtcdCluster,
     Kubelet(ServiceState),
     ApiserverPodNotStarted(PodStartFailureKind),
-    /// kube-vip has exited or keeps restarting.
+    /// kube-vip keeps restarting.
     KubeVipFailing,
     NoVipHolder,
     /// A node holds the VIP, and its API server is ready.
@@ -119,7 +118,7 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
         (ObservedNodeCondition::EtcdQuorum(true), view.is_any_etcd_member_serving()),
         (ObservedNodeCondition::EtcdQuorum(false), has_lost_quorum(view)),
         (ObservedNodeCondition::ForcesNewEtcdCluster, force_new_cluster::has_flag(view, node)),
-        (ObservedNodeCondition::KubeVipFailing, manager::describe_kube_vip_fault(view).is_some()),
+        (ObservedNodeCondition::KubeVipFailing, manager::describe_kube_vip_restarts(view).is_some()),
     ];
     let mut observed: Vec<_> =
         conditions.into_iter().filter(|(_, holds)| *holds).map(|(condition, _)| condition).collect();
@@ -130,7 +129,7 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
         observed.push(ObservedNodeCondition::ApiserverPodNotStarted(failure.kind));
     }
     observed.extend(manager::classify_vip_failure(view));
-    observed.extend(find_vip_manager(view).map(ObservedNodeCondition::VipManagedBy));
+    observed.extend(view.vip_manager().map(ObservedNodeCondition::VipManagedBy));
     observed.extend(find_working_api_evidence(view).map(ObservedNodeCondition::ApiWorksDespiteFailedProbes));
     observed
 }
@@ -202,19 +201,6 @@ fn is_needed_for_quorum(view: &ClusterView<'_>, node: &NodeName) -> bool {
 fn has_lost_quorum(view: &ClusterView<'_>) -> bool {
     !view.is_any_etcd_member_serving()
         && view.etcd_nodes().any(|node| voter_state::voter_state(view, node).is_out_of_quorum())
-}
-
-/// Returns the configured VIP manager, or else the one that runs on the nodes.
-fn find_vip_manager(view: &ClusterView<'_>) -> Option<VipProvider> {
-    let on_node = |node: &NodeName| {
-        let is_kube_vip = |container: &PodContainer| container.name == RestartableContainer::KubeVip.name();
-        if view.node_probe_data::<Vec<PodContainer>>(node).is_ok_and(|containers| containers.iter().any(is_kube_vip)) {
-            return Some(VipProvider::KubeVip);
-        }
-        let keepalived = view.node_probe_data::<NodeServices>(node).ok()?.with_role(ServiceRole::Keepalived)?;
-        keepalived.is_running().then_some(VipProvider::Keepalived)
-    };
-    view.settings.vip_provider.or_else(|| view.nodes().iter().find_map(on_node))
 }
 
 fn is_runtime_restarting(services: &NodeServices) -> bool {

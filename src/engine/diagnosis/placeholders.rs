@@ -39,6 +39,9 @@ pub const DEFIB_HOST: Placeholder = Placeholder("defib-host");
 pub const WORKER_NAME: Placeholder = Placeholder("worker");
 pub const WORKER_ADDRESS: Placeholder = Placeholder("worker-address");
 pub const WORKER_VM_ID: Placeholder = Placeholder("worker-vm");
+/// A node that has the VIP without kube-vip's lease, and the network interface that has it.
+pub const STALE_VIP_HOLDER: Placeholder = Placeholder("stale-holder");
+pub const VIP_INTERFACE: Placeholder = Placeholder("vip-interface");
 
 pub(crate) fn collect_placeholder_values(
     entries: impl IntoIterator<Item = (Placeholder, String)>,

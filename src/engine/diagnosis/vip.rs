@@ -1,13 +1,16 @@
 //! Diagnosis rules for the VIP.
 
 pub(super) mod backend_rejects_requests;
+pub(crate) mod cannot_fail_over;
 pub(crate) mod flapping;
 pub(crate) mod holder_apiserver_not_ready;
 pub(crate) mod holder_unreachable_from_defib;
+pub(crate) mod kube_vip;
 pub(super) mod load_balancer_down;
 pub(crate) mod lost;
 pub(crate) mod manager;
-pub(super) mod multiple_holders;
+mod manager_state;
+pub(crate) mod multiple_holders;
 
 use crate::finding::RuleVerdict;
 use crate::observation::ProbeKind;

@@ -372,7 +372,10 @@ fn retain_cluster_wide_causes(
         if effect.rule.layer() == StackLayer::Etcd && !topology.configured.runs_etcd(node) {
             return false;
         }
-        if cause.rule.component == effect.rule.component || cause.is_leader_fault_affecting(effect) {
+        // The rules about the VIP's manager decide themselves whether their node matters.
+        if [effect.rule.component, Component::VipManager].contains(&cause.rule.component)
+            || cause.is_leader_fault_affecting(effect)
+        {
             return true;
         }
         match (effect.rule.component.spec().cluster_impact_scope, topology.blamed_vip_holder) {

@@ -89,6 +89,7 @@ pub struct StepExecutionPermit {
     cluster: ClusterId,
     node: NodeName,
     action: Action,
+    hands_over_vip: bool,
     start_deadline: MonotonicTime,
 }
 
@@ -101,9 +102,10 @@ impl StepExecutionPermit {
         cluster: ClusterId,
         node: NodeName,
         action: Action,
+        hands_over_vip: bool,
         now: MonotonicTime,
     ) -> StepExecutionPermit {
-        StepExecutionPermit { id, cluster, node, action, start_deadline: now + PERMIT_VALIDITY }
+        StepExecutionPermit { id, cluster, node, action, hands_over_vip, start_deadline: now + PERMIT_VALIDITY }
     }
 
     pub fn id(&self) -> &PlaybookStepId {
@@ -120,6 +122,11 @@ impl StepExecutionPermit {
 
     pub fn action(&self) -> &Action {
         &self.action
+    }
+
+    /// Whether kube-vip's lease must leave the node before the action starts.
+    pub fn hands_over_vip(&self) -> bool {
+        self.hands_over_vip
     }
 
     /// The step must not start at or after this time.

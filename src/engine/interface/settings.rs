@@ -69,6 +69,15 @@ pub enum VipProvider {
 }
 
 impl VipProvider {
+    pub fn program_name(self) -> &'static str {
+        match self {
+            VipProvider::Talos => "Talos VIP",
+            VipProvider::KubeVip => "kube-vip",
+            VipProvider::Keepalived => "keepalived",
+            VipProvider::LoadBalancer => "load balancer",
+        }
+    }
+
     /// Whether keepalived can have a part in the endpoint.
     pub(crate) fn may_use_keepalived(self) -> bool {
         matches!(self, VipProvider::Keepalived | VipProvider::LoadBalancer)

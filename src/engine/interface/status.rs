@@ -17,6 +17,7 @@ use crate::interface::maintenance_gate::MaintenanceGate;
 use crate::interface::record::OutagePeriod;
 use crate::interface::settings::ControlPlaneTopology;
 use crate::interface::verdict::Verdict;
+use crate::interface::vip_manager::VipManagerStatus;
 use crate::observation::{ClusterChange, DefibLocation, Job, NodeName, SnapshotStatus, WorkerPool};
 use crate::platform::Platform;
 use crate::reason::UnknownVerdictReason;
@@ -89,6 +90,8 @@ pub struct ClusterStatus {
     /// The node that holds the VIP, identified by its certificate; `None` if no node responds there or the holder is
     /// unknown.
     pub vip_holder: Option<NodeName>,
+    /// `None` if no program on the nodes is known to move the VIP.
+    pub vip_manager: Option<VipManagerStatus>,
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub load_balancer_port: Option<u16>,
     /// How to reach the Kubernetes API: through the VIP or directly.

@@ -1,4 +1,5 @@
-//! Summaries of the logs and the configuration of a node's components. Rules see only repeated denials.
+//! Summaries of the logs and the configuration of a node's components. Rules see only repeated denials
+//! and the state of the VIP's manager.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

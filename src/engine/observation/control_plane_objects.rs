@@ -18,6 +18,25 @@ pub struct ControlPlaneObjects {
     pub node_leases: Option<NodeLeases>,
     /// By the configured name of the node.
     pub kubelets: BTreeMap<NodeName, KubeletReport>,
+    /// `None` if the cluster has no VIP or no such lease.
+    pub vip_lease: Option<VipLease>,
+}
+
+/// The lease with which kube-vip elects the holder of the VIP.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VipLease {
+    /// How long ago it was renewed or released.
+    pub renewal_age: Duration,
+    /// `None` if its last holder has released it.
+    pub duration: Option<Duration>,
+    /// How often it has got a new holder.
+    pub transitions: u64,
+}
+
+impl VipLease {
+    pub fn is_expired(&self) -> bool {
+        self.duration.is_none_or(|duration| self.renewal_age >= duration)
+    }
 }
 
 /// What the kubelet of a control plane node last wrote to the API.
@@ -33,8 +52,10 @@ pub struct KubeletReport {
     pub lease_age: Option<Duration>,
     /// How long ago the API server on the same node renewed its identity lease.
     pub apiserver_lease_age: Option<Duration>,
-    /// Whether kube-vip on this node holds an unexpired lease for the VIP. Read only if defib can repair over SSH.
+    /// Whether kube-vip on this node holds an unexpired lease for the VIP.
     pub holds_vip_lease: bool,
+    /// kube-vip's static pod, or that of its DaemonSet. Read only if there is a lease for the VIP.
+    pub kube_vip_pod: Option<MirrorPod>,
     /// The static pods of etcd, the API server, the controller manager and the scheduler.
     pub mirror_pods: Vec<MirrorPod>,
 }

@@ -14,6 +14,8 @@ pub struct MachineIdentity {
     pub holds_vip: Option<bool>,
     /// The VIP is on the loopback interface, where all nodes have it with BGP or direct server return.
     pub is_vip_on_loopback: bool,
+    /// The interface that has the VIP. Known only over SSH, and only if its name is safe in a command.
+    pub vip_interface: Option<String>,
     /// The UUID in its firmware, in lower case; `None`: it has none, or does not report it.
     pub firmware_uuid: Option<String>,
 }

@@ -61,6 +61,7 @@ const OUTCOME_CLAUSES_BY_FINDING: &[(&str, &str, &str)] = &[
         "the container runtime on {node} is healthy again",
         "the container runtime on {node} is still unhealthy",
     ),
+    ("vip-assigned-twice", "only one node has the VIP", "more than one node still has the VIP"),
     ("vip-lost", "the VIP is reachable again", "the VIP is still unreachable"),
     ("vip-on-sick-node", "the VIP is no longer stuck on an unhealthy node", "the VIP is still on an unhealthy node"),
     ("vip-split", "the VIP no longer alternates between nodes", "more than one node still holds the VIP"),

@@ -1,16 +1,19 @@
 //! Mandatory safety check: no step disrupts the last working API server or a working VIP that cannot fail over.
 //!
 //! `Platform::disruption_caused_by` says whether a step takes down the node's API server or makes the node release the
-//! VIP. If either is working, another ready API server must be able to take over. The VIP holder is identified by its
-//! certificate; an unknown holder may be this node.
+//! VIP. If either is working, another node must be able to take over, with a ready API server and a working VIP
+//! manager. An unknown holder may be this node.
 
 use super::certificates_renewable::renews_expired_certificate_file;
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::action::ActionRiskLevel;
+use crate::diagnosis::apiserver::is_vip_ready;
 use crate::diagnosis::tls_endpoints;
+use crate::diagnosis::vip::cannot_fail_over;
+use crate::interface::settings::VipProvider;
 use crate::observation::{
-    ApiserverStatus, CertificateFile, NodeName, ProbeData, ProbeFailure, ProbeKind, RequiredProbes, TlsServer,
-    VipStatus,
+    ApiserverStatus, CertificateFile, NodeName, ProbeData, ProbeFailure, ProbeKind, RequiredProbes, TargetInCluster,
+    TlsServer, VipStatus,
 };
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason, recover_command};
 use crate::state::apiserver_etcd_access_failures::has_failing_etcd_check;
@@ -37,10 +40,26 @@ fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
         return Vec::new();
     }
     let mut probes = [ctx.probes_on_all_nodes(&[ProbeKind::Apiserver]), ctx.probes_on_vip()].concat();
+    probes.extend(probes_of_vip_managers(ctx));
     if renews_expired_certificate_file(ctx, CertificateFile::is_kubeadm_apiserver_certificate) {
         probes.extend(ctx.probes_on_target(&[ProbeKind::Certificates]));
     }
     probes
+}
+
+/// Returns the probes that show whether another node could take a working VIP from the target.
+fn probes_of_vip_managers<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
+    let view = &ctx.view;
+    let kind = match view.vip_manager() {
+        _ if !is_vip_ready(view) || view.vip_holder().is_some_and(|holder| holder != ctx.target_node) => None,
+        Some(VipProvider::KubeVip) => Some(ProbeKind::NodeContainers),
+        Some(VipProvider::Keepalived) => Some(ProbeKind::NodeServices),
+        _ => None,
+    };
+    let ready_peers = ctx.peers().filter(|peer| view.is_apiserver_ready(peer));
+    let on_peers = ready_peers.filter_map(|peer| Some((TargetInCluster::Node(peer), kind?)));
+    let lease = view.vip_lease().and(kind).map(|_| (TargetInCluster::WholeCluster, ProbeKind::ControlPlaneObjects));
+    on_peers.chain(lease).collect()
 }
 
 fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -48,6 +67,11 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
         return Ok(reason!("this repair does not disrupt an API server or the VIP"));
     }
     let view = &ctx.view;
+    if view.is_vip_tied_to(ctx.target_node) {
+        let obstacles = cannot_fail_over::describe_obstacles(view, ctx.target_node);
+        let reason = reason!("no other node could take the VIP ({why})", why = obstacles);
+        return CHECK.fail_with_blocker(reason, UnblockCondition::ClusterStateChange);
+    }
     if let Some(peer) = ctx.peers().find(|node| view.is_apiserver_ready(node)) {
         return Ok(reason!("the API server on {other} is ready and can take over", other = peer));
     }

@@ -4,14 +4,17 @@
 //! kube-vip may serve only Services, or run in a namespace that defib does not list. So the `vip-provider` setting
 //! takes precedence over the container list.
 
+use std::time::Duration;
+
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::action::RestartableContainer;
-use crate::observation::{PodContainer, ProbeKind, RequiredProbes};
+use crate::diagnosis::vip::kube_vip::DENIED_RULE;
+use crate::observation::{NodeProgram, PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
 
 pub(crate) static KUBE_VIP_RUNNING_CHECK: SafetyCheck = SafetyCheck {
     name: "kube-vip-runs",
-    description: "kube-vip is running on the node",
+    description: "kube-vip has been running on the node for a minute, and its API server has been ready for 30s and \
+                  does not deny its requests",
     takes_duration_argument: false,
     required_probes,
     evaluate: evaluate_running,
@@ -26,17 +29,17 @@ pub(crate) static KUBE_VIP_ABSENT_CHECK: SafetyCheck = SafetyCheck {
 };
 
 const PROBE: ProbeKind = ProbeKind::NodeContainers;
+/// A kube-vip that started more recently either is about to take the VIP, or keeps crashing.
+const MIN_RUN_TIME: Duration = Duration::from_secs(60);
+/// Once its API server is ready, a kube-vip that works waits for a request to time out, and for the lease to expire.
+const TAKEOVER_TIME: Duration = Duration::from_secs(30);
 
 fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE])
 }
 
-fn is_kube_vip(container: &&PodContainer) -> bool {
-    container.name == RestartableContainer::KubeVip.name()
-}
-
-fn node_containers<'a>(ctx: &SafetyCheckContext<'a>, check_name: &'static str) -> Result<&'a [PodContainer], Blocker> {
-    let listed = ctx.view.node_probe_data::<Vec<PodContainer>>(ctx.target_node).map(Vec::as_slice);
+fn require_container_list(ctx: &SafetyCheckContext<'_>, check_name: &'static str) -> Result<(), Blocker> {
+    let listed = ctx.view.node_probe_data::<Vec<PodContainer>>(ctx.target_node).map(drop);
     listed.map_err(|cause| {
         let reason = reason!("the containers on {node} cannot be listed ({why})", node = ctx.target_node, why = cause);
         Blocker { check_name, reason, unblock_condition: ctx.unblock_condition_for_probe(PROBE) }
@@ -49,19 +52,34 @@ fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
         let reason = reason!("`vip-provider` is not kube-vip, so this playbook does not apply");
         return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
-    let kube_vip: Vec<&PodContainer> =
-        node_containers(ctx, KUBE_VIP_RUNNING_CHECK.name)?.iter().filter(is_kube_vip).collect();
-    if kube_vip.iter().any(|container| container.is_running) {
-        return Ok(reason!("kube-vip is running on {node}", node));
+    if !ctx.view.apiserver_nodes().any(|node| ctx.view.is_apiserver_ready(node)) {
+        let reason = reason!("no API server is ready, so a restart of kube-vip would not help");
+        return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(reason, UnblockCondition::NotApplicableToNode);
     }
-    if kube_vip.is_empty() {
-        return KUBE_VIP_RUNNING_CHECK.fail_with_blocker(
+    require_container_list(ctx, KUBE_VIP_RUNNING_CHECK.name)?;
+    let history = &ctx.view.observations.probe_history;
+    let mut starts = history.static_pod_starts_since(node, NodeProgram::KubeVip.name(), ctx.view.now - MIN_RUN_TIME);
+    let settled_at = history.apiserver_readiness_changed_at(node).map_or(ctx.view.now, |at| at + TAKEOVER_TIME);
+    let (reason, condition) = match ctx.view.is_kube_vip_container_running(node) {
+        Some(true) if ctx.view.kube_vip_denial(node).is_some() => (
+            reason!("the API server denies the requests of kube-vip on {node}, and a restart would not help", node),
+            UnblockCondition::WhenFindingResolves(DENIED_RULE.name),
+        ),
+        Some(true) if starts.next().is_some() => {
+            (reason!("kube-vip on {node} has just started", node), UnblockCondition::ClusterStateChange)
+        }
+        Some(true) if ctx.view.is_apiserver_ready(node) && ctx.view.now < settled_at => (
+            reason!("the API server on {node} has just become ready, and kube-vip may yet take the VIP", node),
+            UnblockCondition::AtTime(settled_at),
+        ),
+        Some(true) => return Ok(reason!("kube-vip is running on {node}", node)),
+        Some(false) => (reason!("kube-vip is not running on {node}", node), UnblockCondition::ClusterStateChange),
+        None => (
             reason!("{node} has no kube-vip container, so this playbook does not apply", node),
             UnblockCondition::NotApplicableToNode,
-        );
-    }
-    KUBE_VIP_RUNNING_CHECK
-        .fail_with_blocker(reason!("kube-vip is not running on {node}", node), UnblockCondition::ClusterStateChange)
+        ),
+    };
+    KUBE_VIP_RUNNING_CHECK.fail_with_blocker(reason, condition)
 }
 
 fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
@@ -79,7 +97,8 @@ fn evaluate_absent(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocke
         }
         None => {}
     }
-    match node_containers(ctx, KUBE_VIP_ABSENT_CHECK.name)?.iter().find(is_kube_vip) {
+    require_container_list(ctx, KUBE_VIP_ABSENT_CHECK.name)?;
+    match ctx.view.is_kube_vip_container_running(ctx.target_node) {
         None => Ok(reason!("{node} has no kube-vip container, so Talos manages the VIP", node = ctx.target_node)),
         Some(_) => {
             let reason = reason!(

@@ -3,7 +3,7 @@
 //! keepalived has no lease, so defib cannot tell which of its two holders is the right one.
 
 use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
-use crate::diagnosis::apiserver::mirror_pods::node_state_from_api;
+use crate::interface::settings::VipProvider;
 use crate::observation::{NodeName, ProbeKind, RequiredProbes, TargetInCluster};
 use crate::reason::{ReasonMessage, reason};
 
@@ -32,9 +32,12 @@ fn evaluate(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     if view.reports_holding_vip(node) != Some(true) {
         return not_applicable(reason!("{node} does not report holding the VIP", node));
     }
-    let holds_lease = |node: &&NodeName| node_state_from_api(view, node).is_some_and(|report| report.holds_vip_lease);
+    let holds_lease = |node: &&NodeName| view.holds_vip_lease(node);
     if holds_lease(&node) {
         return not_applicable(reason!("{node} holds kube-vip's lease", node));
+    }
+    if view.vip_manager() == Some(VipProvider::Keepalived) {
+        return not_applicable(reason!("keepalived manages the VIP, so this playbook does not apply"));
     }
     let Some(holder) = view.nodes().iter().find(holds_lease) else {
         return block(reason!("no control plane node is known to hold kube-vip's lease"));

@@ -3,6 +3,7 @@
 use super::{SafetyCheck, kube_vip, vip_held_without_lease, vip_service_stuck};
 use crate::diagnosis::machine::haproxy_or_keepalived_down::KEEPALIVED_RULE;
 use crate::interface::settings::VipProvider::{self, Keepalived, KubeVip, LoadBalancer, Talos};
+use crate::platform::Platform;
 use crate::playbook::Playbook;
 
 impl SafetyCheck {
@@ -20,9 +21,10 @@ impl SafetyCheck {
 }
 
 impl Playbook {
-    /// Whether the playbook can ever run with this provider.
-    pub fn fits_vip_provider(&self, provider: Option<VipProvider>) -> bool {
-        (self.trigger.rule.name != KEEPALIVED_RULE.name || provider.is_none_or(VipProvider::may_use_keepalived))
+    /// Whether the playbook can ever run with this provider and distribution.
+    pub fn fits_vip_provider(&self, provider: Option<VipProvider>, platform: Platform) -> bool {
+        (platform == Platform::Talos || !self.requires_check(kube_vip::KUBE_VIP_ABSENT_CHECK.name))
+            && (self.trigger.rule.name != KEEPALIVED_RULE.name || provider.is_none_or(VipProvider::may_use_keepalived))
             && self.required_checks.iter().all(|required| required.check.fits_vip_provider(provider))
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct RepeatedDenial {
     pub(crate) program: NodeProgram,
     pub(crate) text: String,
     pub(crate) last_logged_at: SignedMonotonicTime,
+    /// How old the last line was when the log was read.
+    pub(crate) pause: Duration,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -43,6 +45,7 @@ impl Denials {
                 program: log.program,
                 text: message.text.clone(),
                 last_logged_at: SignedMonotonicTime::from(read_at).earlier_by(message.last_occurrence_age),
+                pause: message.last_occurrence_age,
             })
         };
         self.logged.insert(node.clone(), report.logs.iter().filter_map(newest).collect());

@@ -33,6 +33,7 @@ use crate::state::node_baselines::NodeBaselines;
 use crate::state::node_map::NodeMap;
 use crate::state::pod_start_failures::PodStartFailures;
 use crate::state::probe_history::{CLOCK_JUMP_THRESHOLD, ProbeHistory};
+use crate::state::vip_manager_history::VipManagerHistory;
 use crate::time::{ClockReading, MonotonicTime, SignedMonotonicTime};
 
 /// For this long after defib has begun to watch a cluster, it takes extra samples, and needs fewer.
@@ -79,6 +80,7 @@ pub struct ObservationStore {
     pub(crate) counter_streaks: CounterStreaks,
     pub(crate) node_baselines: NodeBaselines,
     pub(crate) denials: Denials,
+    pub(crate) vip_manager_history: VipManagerHistory,
     /// When a control plane container was last seen to have started, exited or been replaced.
     pub(crate) containers_changed_at: Option<MonotonicTime>,
     /// The programs of each node that exited because of a setting that has not changed since, with their errors.
@@ -185,6 +187,7 @@ impl ObservationStore {
             self.counter_streaks.record(&observation, self.probe_history.apiserver_readiness_changed_at(node));
         }
         self.node_baselines.record(&observation);
+        self.vip_manager_history.record(&observation, &self.probe_history);
         self.pod_start_failures.record(&observation);
         self.apiserver_exits.record(&observation);
         let etcd_serving = self.was_etcd_serving(&observation);

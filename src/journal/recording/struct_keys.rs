@@ -19,8 +19,8 @@ use defib_engine::observation::{
     LogSummary, MachineIdentity, MachineMetrics, MemoryConsumer, MirrorPod, NewWorkloads, NodeConsistency, NodeLeases,
     NodeService, NodeServices, NodeSetting, Observation, OomKill, OomReport, PodContainer, PodExit, PodStartFailure,
     PowerState, ProbeKind, ProcessExit, ReceivedLogsSummary, ResourceUsage, ServerCertificate, ServiceAccountKeys,
-    SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipStatus, VirtualMachine, VmPermissions, WorkerNode,
-    WorkerPool, WorkerTalosReport, WorkerVm,
+    SnapshotInfo, SnapshotStatus, StartedHostTask, SwapStatus, VipLease, VipStatus, VirtualMachine, VmPermissions,
+    WorkerNode, WorkerPool, WorkerTalosReport, WorkerVm,
 };
 use defib_engine::platform::{Platform, systemd, talos};
 use defib_engine::safety::action_ledger::{ExhaustedPlaybookAck, StepReservation, UnconfirmedRestart};
@@ -154,7 +154,13 @@ fields! {
         pressure_cpu_percent: "pressure_cpu_percent",
     }
     LeaderElectionLeases { scheduler_renewal_age: "scheduler", controller_manager_renewal_age: "controller_manager" }
-    ControlPlaneObjects { leader_leases: "leader_leases", node_leases: "node_leases", kubelets: "kubelets" }
+    ControlPlaneObjects {
+        leader_leases: "leader_leases",
+        node_leases: "node_leases",
+        kubelets: "kubelets",
+        vip_lease: "vip_lease" or None,
+    }
+    VipLease { renewal_age: "renewal_age", duration: "duration", transitions: "transitions" }
     KubeletReport {
         is_node_ready: "node_ready",
         is_cordoned: "cordoned" or false,
@@ -162,6 +168,7 @@ fields! {
         lease_age: "lease_age",
         apiserver_lease_age: "apiserver_lease_age",
         holds_vip_lease: "holds_vip_lease" or false,
+        kube_vip_pod: "kube_vip_pod" or None,
         mirror_pods: "mirror_pods",
     }
     MirrorPod {
@@ -328,6 +335,7 @@ fields! {
         etcd_member_id: "member_id",
         holds_vip: "holds_vip",
         is_vip_on_loopback: "vip_on_loopback" or false,
+        vip_interface: "vip_interface" or None,
         firmware_uuid: "uuid",
     }
     CredentialInfo {

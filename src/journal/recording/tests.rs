@@ -239,15 +239,21 @@ fn consistency() -> ProbeData {
 }
 
 fn control_plane_objects() -> defib_engine::observation::ProbeData {
-    use defib_engine::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit};
+    use defib_engine::observation::{ControlPlaneObjects, KubeletReport, MirrorPod, PodExit, VipLease};
     let age = std::time::Duration::from_secs(20);
     let exit = PodExit { exit_code: 137, reason: "OOMKilled".to_owned(), age, run_duration: age * 2 };
     let pod = MirrorPod { name: "etcd".to_owned(), restart_count: 3, last_exit: Some(exit), ..MirrorPod::default() };
-    let kubelet = KubeletReport { lease_age: Some(age), mirror_pods: vec![pod], ..KubeletReport::default() };
+    let kubelet = KubeletReport {
+        lease_age: Some(age),
+        kube_vip_pod: Some(pod.clone()),
+        mirror_pods: vec![pod],
+        ..KubeletReport::default()
+    };
     ProbeData::ControlPlaneObjects(ControlPlaneObjects {
         leader_leases: Some(Default::default()),
         node_leases: Some(Default::default()),
         kubelets: [("cp1".to_owned(), kubelet)].into(),
+        vip_lease: Some(VipLease { renewal_age: age, duration: Some(age * 2), transitions: 3 }),
     })
 }
 

@@ -54,7 +54,7 @@ const ROUTINE_PHRASES: &str = "nameserver limits|service account token has expir
     rejected connection: eof|invalid capacity 0|garbage collection failed once|may not have completed yet|\
     system container stats|required revision has been compacted|oom score|not running in cis mode|\
     request stats|runtimeconfig from runtime service|no relationship found between node|on inactive stream|\
-    cgroup deleted|applyoomscoreadj|set rlimit on max file handles";
+    cgroup deleted|applyoomscoreadj|set rlimit on max file handles|unable to auto-detect namespace| is up, reason: ";
 /// defib's own probes cause these. They read the certificate of etcd's peer port without presenting one, and
 /// delete the test pod while the scheduler still looks at it.
 const OWN_PROBE_PHRASES: &str = "peer endpoint: tls: client didn't provide a certificate|endpoint: eof|\

@@ -133,6 +133,9 @@ pub struct ClusterStateJson {
     /// The node that holds the VIP, or null if no node responds there or the node is unknown.
     #[serde(default)]
     pub vip_holder: Option<String>,
+    /// The program that moves the VIP, or null if there is none on the nodes, and for a state from the journal.
+    #[serde(default)]
+    pub vip_manager: Option<super::VipManagerJson>,
     /// The route to a working API server.
     #[serde(rename = "route")]
     pub api_route: ApiRouteJson,
@@ -426,6 +429,7 @@ impl ClusterStateJson {
             pauses: Vec::new(),
             vip: cluster.vip,
             vip_holder: None,
+            vip_manager: None,
             api_route: ApiRouteJson::default(),
             journal_writable: false,
             source: ClusterStateSource::Daemon,
@@ -480,6 +484,7 @@ pub fn build_cluster_state(state_context: ClusterStateContext, status: Option<&C
         pauses: status.active_pauses.iter().map(pause_to_json).collect(),
         vip: cluster.control_plane_endpoint(status),
         vip_holder: status.vip_holder.clone(),
+        vip_manager: status.vip_manager.as_ref().map(Into::into),
         api_route: ApiRouteJson::from_route(context, &status.api_route),
         journal_writable: status.is_journal_available,
         ..ClusterStateJson::unevaluated(state_context)

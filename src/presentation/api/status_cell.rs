@@ -14,7 +14,7 @@ use super::{
     UnknownReasonJson,
 };
 
-const NOT_MONITORED: &str = "not monitored";
+pub(super) const NOT_MONITORED: &str = "not monitored";
 /// The label of a server that the node does not run.
 const NOT_APPLICABLE: &str = "n/a";
 /// [`NOT_MONITORED`] in older journals.
@@ -31,7 +31,7 @@ pub struct StatusCell {
 }
 
 impl StatusCell {
-    fn new(level: HealthLevel, label: &str, text: &str) -> StatusCell {
+    pub(super) fn new(level: HealthLevel, label: &str, text: &str) -> StatusCell {
         StatusCell { level, label: label.to_owned(), text: text.to_owned() }
     }
 
@@ -94,7 +94,8 @@ impl ClusterStateJson {
         if layer != StackLayer::Vip {
             return cell;
         }
-        let Some(node) = self.vip_holder.as_deref() else { return cell };
+        let has_one_holder = self.vip_manager.as_ref().is_none_or(|manager| manager.address_holders().len() <= 1);
+        let Some(node) = self.vip_holder.as_deref().filter(|_| has_one_holder) else { return cell };
         match self.finding_cell(StackLayer::Apiserver, node) {
             Some(apiserver) if apiserver.level >= HealthLevel::Degraded && cell.level < HealthLevel::Degraded => {
                 StatusCell::new(HealthLevel::Risk, &format!("on unhealthy node {node}"), &apiserver.text)

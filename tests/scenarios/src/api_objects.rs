@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::{
-    ControlPlaneObjects, KubeletReport, MirrorPod, NodeLeases, NodeName, PodExit, ProbeData,
+    ControlPlaneObjects, KubeletReport, MirrorPod, NodeLeases, NodeName, PodExit, ProbeData, VipLease,
 };
 use defib_engine::time::MonotonicTime;
 
@@ -22,6 +22,7 @@ const COMPONENTS: [(&str, &str); 4] = [
     ("controller-manager", "kube-controller-manager"),
     ("scheduler", "kube-scheduler"),
 ];
+const KUBE_VIP: (&str, &str) = ("kube-vip", "kube-vip");
 /// The controller manager marks a node NotReady after this time without a renewal.
 const NODE_MONITOR_GRACE_PERIOD: Duration = Duration::from_secs(50);
 /// How long the pods have run when a scenario starts.
@@ -34,13 +35,32 @@ pub(super) struct SimApiObjects {
     pub(super) is_readable: bool,
     /// How much longer than other probes it takes to read the objects.
     pub(super) latency: Duration,
-    /// The node on which kube-vip renews its lease.
-    pub(super) vip_lease_holder: Option<NodeName>,
+    vip_lease: SimVipLease,
     /// When each node's kubelet and API server stopped renewing their leases.
     kubelet_stopped_at: BTreeMap<NodeName, MonotonicTime>,
     apiserver_stopped_at: BTreeMap<NodeName, MonotonicTime>,
     /// The pods that the scenario has changed, by node and container name.
     pods: BTreeMap<(NodeName, &'static str), SimPod>,
+}
+
+/// kube-vip's lease. It exists once it has had a holder.
+#[derive(Default)]
+struct SimVipLease {
+    holder: Option<NodeName>,
+    transitions: u64,
+    stopped_at: Option<MonotonicTime>,
+    is_released: bool,
+    is_short: bool,
+}
+
+impl SimVipLease {
+    fn at(&self, now: MonotonicTime) -> Option<VipLease> {
+        self.holder.as_ref().map(|_| VipLease {
+            renewal_age: self.stopped_at.map_or(Duration::ZERO, |at| now.duration_since(at)),
+            duration: (!self.is_released).then(|| Duration::from_secs(if self.is_short { 5 } else { 15 })),
+            transitions: self.transitions,
+        })
+    }
 }
 
 #[derive(Clone, Default)]
@@ -106,9 +126,27 @@ impl SimPod {
 }
 
 impl SimApiObjects {
+    /// Applies a clause of `vip: lease…`. Returns `false` if it is not recognized.
+    pub(super) fn apply_vip_lease_clause(&mut self, clause: &str, now: MonotonicTime) -> bool {
+        let lease = &mut self.vip_lease;
+        match (clause, clause.strip_prefix("leased to ")) {
+            (_, Some(node)) => {
+                lease.transitions += u64::from(lease.holder.replace(node.to_owned()).as_deref() != Some(node));
+                (lease.stopped_at, lease.is_released) = (None, false);
+            }
+            ("lease stops" | "lease released", _) => {
+                (lease.stopped_at, lease.is_released) = (Some(now), clause == "lease released");
+            }
+            ("lease is short" | "lease is normal", _) => lease.is_short = clause == "lease is short",
+            _ => return false,
+        }
+        true
+    }
+
     /// Applies a clause of `cp1 scheduler pod: …`. Returns `false` if it is not recognized.
     pub(super) fn apply_pod_clause(&mut self, node: &str, subject: &str, clause: &str, now: MonotonicTime) -> bool {
-        let component = COMPONENTS.iter().find(|(name, _)| subject.strip_suffix(" pod") == Some(*name));
+        let component =
+            COMPONENTS.iter().chain([&KUBE_VIP]).find(|(name, _)| subject.strip_suffix(" pod") == Some(*name));
         let Some((_, container)) = component else { return false };
         self.pods.entry((node.to_owned(), *container)).or_default().apply_clause(clause, now)
     }
@@ -149,6 +187,9 @@ impl SimApiObjects {
         }
         let leaders = leader_leases(world, sent_at);
         let has_controller_manager = leaders.controller_manager_renewal_age == Some(Duration::ZERO);
+        let vip_lease = self.vip_lease.at(sent_at);
+        let vip_lease_holder =
+            vip_lease.as_ref().filter(|lease| !lease.is_expired()).and(self.vip_lease.holder.as_ref());
         let mut kubelets = BTreeMap::new();
         for (name, node) in world.nodes.iter().filter(|(name, _)| world.topology.runs_apiserver(name)) {
             let age = |stopped_at: &BTreeMap<NodeName, MonotonicTime>| {
@@ -167,7 +208,8 @@ impl SimApiObjects {
                 not_ready_message: (lacks_runtime && !is_marked_lost).then(|| "container runtime is down".to_owned()),
                 lease_age: Some(lease_age),
                 apiserver_lease_age: Some(age(&self.apiserver_stopped_at)),
-                holds_vip_lease: self.vip_lease_holder.as_ref() == Some(name),
+                holds_vip_lease: vip_lease_holder == Some(name),
+                kube_vip_pod: self.pods.get(&(name.clone(), KUBE_VIP.1)).and_then(|_| mirror_pod(KUBE_VIP)),
                 mirror_pods: COMPONENTS.into_iter().filter_map(mirror_pod).collect(),
             };
             kubelets.insert(name.clone(), report);
@@ -182,6 +224,7 @@ impl SimApiObjects {
             leader_leases: reads_leases_from_api.then_some(leaders),
             node_leases: reads_leases_from_api.then_some(node_leases),
             kubelets,
+            vip_lease,
         })
     }
 }

@@ -221,7 +221,8 @@ fn plan_lines(plan: &RecoveryPlan, verbose: &VerboseFindingsAndChecks) -> Vec<St
 /// Renders a step that was started.
 pub(crate) fn step_start_line(step: &StepExecutionPermit, at: MonotonicTime) -> String {
     let read_only_suffix = if step.action().risk_level() == ActionRiskLevel::ReadOnly { " (harmless)" } else { "" };
-    format_line(at, "start", &format!("{} {} on {}{read_only_suffix}", step.id(), step.action(), step.node()))
+    let handover = if step.hands_over_vip() { ", after handing the VIP over" } else { "" };
+    format_line(at, "start", &format!("{} {} on {}{read_only_suffix}{handover}", step.id(), step.action(), step.node()))
 }
 
 /// Renders the plan for restoring etcd, if there is one, with a line for each node's copy of the etcd data.

@@ -171,8 +171,8 @@ impl ScenarioWorld {
             ("vip", _) if clause.starts_with("address of ") => {
                 self.endpoint_node = clause.strip_prefix("address of ").map(str::to_owned);
             }
-            ("vip", _) if clause.starts_with("leased to ") => {
-                self.api_objects.vip_lease_holder = clause.strip_prefix("leased to ").map(str::to_owned);
+            ("vip", _) if clause.starts_with("lease") => {
+                return Ok(self.api_objects.apply_vip_lease_clause(clause, now));
             }
             ("vip", "load balancer") => self.load_balancer_port = Some(8_443),
             ("vip", "not ready" | "ready") => self.is_vip_holder_ready = clause == "ready",

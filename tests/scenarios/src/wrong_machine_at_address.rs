@@ -9,6 +9,7 @@ pub(crate) struct MachineIdentityOverrides {
     certificate_common_name: Option<String>,
     reported_etcd_member_id: Option<u64>,
     holds_vip: Option<bool>,
+    is_vip_on_loopback: bool,
 }
 
 impl MachineIdentityOverrides {
@@ -24,6 +25,8 @@ impl MachineIdentityOverrides {
             self.reported_etcd_member_id = Some(id.parse().map_err(|_| format!("invalid member ID in `{clause}`"))?);
         } else if ["has the vip", "lacks the vip"].contains(&clause) {
             self.holds_vip = Some(clause.starts_with("has"));
+        } else if clause == "vip on loopback" {
+            (self.holds_vip, self.is_vip_on_loopback) = (Some(true), true);
         } else {
             return Ok(false);
         }
@@ -40,6 +43,8 @@ impl MachineIdentityOverrides {
             certificate_common_name,
             etcd_member_id,
             holds_vip: self.holds_vip,
+            is_vip_on_loopback: self.is_vip_on_loopback,
+            vip_interface: (self.holds_vip == Some(true)).then(|| "eth0".to_owned()),
             ..MachineIdentity::default()
         }
     }

@@ -63,7 +63,7 @@ impl TlsFixture {
         PemFilePaths { ca_file: file("ca.pem"), certificate_file: file("certificate.pem"), key_file: file("key.pem") }
     }
 
-    fn client(&self, address: SocketAddr) -> ApiServerClient {
+    pub(crate) fn client(&self, address: SocketAddr) -> ApiServerClient {
         let credential = CredentialCache::new(PemCredentialLoader::new(&self.client_pem_paths()));
         ApiServerClient::new(address, Arc::new(credential))
     }
@@ -98,7 +98,7 @@ impl TlsFixture {
     }
 
     /// Starts a server with a valid certificate that runs `handler` on each connection and counts connections.
-    async fn serve<F: Future<Output = ()> + Send>(
+    pub(crate) async fn serve<F: Future<Output = ()> + Send>(
         &self,
         handler: impl Fn(TlsStream<TcpStream>) -> F + Send + Copy + 'static,
     ) -> (SocketAddr, Arc<AtomicUsize>) {

@@ -51,6 +51,15 @@ impl CosiResource for NodeAddresses {
     const TYPE: &'static str = "NodeAddresses.net.talos.dev";
 }
 
+/// One for each address, with the ID `LINK/ADDRESS/PREFIX`. defib needs none of its fields.
+#[derive(Clone, PartialEq, Message)]
+pub struct AddressStatus {}
+
+impl CosiResource for AddressStatus {
+    const NAMESPACE: &'static str = "network";
+    const TYPE: &'static str = "AddressStatuses.net.talos.dev";
+}
+
 /// A singleton with the ID `local`. It exists only while Talos considers its etcd healthy.
 impl CosiResource for LocalMember {
     const NAMESPACE: &'static str = "etcd";

@@ -14,8 +14,8 @@ use defib_system::timeout_clock::{StallExcludingInstant, timeout_at};
 use defib_transport::certificate;
 
 use super::cosi_resources::{
-    CosiReadError, HostnameStatus, LocalMember, NodeAddresses, SYSTEM_INFO_ID, SystemInformation, decode_resource_spec,
-    fetch_resource_spec,
+    AddressStatus, CosiReadError, HostnameStatus, LocalMember, NodeAddresses, SYSTEM_INFO_ID, SystemInformation,
+    decode_resource_spec, fetch_resource_spec,
 };
 use super::transport::TalosTransport;
 use super::{ProbeError, TalosActionError, TalosClient, sanitize_server_text};
@@ -24,6 +24,13 @@ use super::{ProbeError, TalosActionError, TalosClient, sanitize_server_text};
 const HOSTNAME_ID: &str = "hostname";
 const LOCAL_MEMBER_ID: &str = "local";
 const CURRENT_ADDRESSES_ID: &str = "current";
+
+#[derive(Clone, Copy, PartialEq)]
+enum VipLocation {
+    Interface,
+    Loopback,
+    Elsewhere,
+}
 
 impl TalosClient {
     /// Returns the identity of the machine at this address. Opens a new connection for each call, because a cached one
@@ -41,10 +48,10 @@ impl TalosClient {
                 fetch_resource_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID),
                 fetch_resource_spec::<LocalMember>(transport.clone(), LOCAL_MEMBER_ID),
                 fetch_resource_spec::<SystemInformation>(transport.clone(), SYSTEM_INFO_ID),
-                self.holds_vip(transport),
+                self.locate_vip(transport),
             )
         };
-        let (host, member, system, holds_vip) = timeout_at(deadline, query).await.map_err(|_| response_timeout())?;
+        let (host, member, system, vip_location) = timeout_at(deadline, query).await.map_err(|_| response_timeout())?;
         let host: HostnameStatus = decode_resource_spec(host)?;
         // `LocalMember` is Talos's resource for this machine's own etcd member.
         let etcd_member_id = match decode_resource_spec::<LocalMember>(member) {
@@ -62,23 +69,31 @@ impl TalosClient {
             host_name: sanitize_server_text(&host.hostname),
             certificate_common_name,
             etcd_member_id,
-            holds_vip,
-            is_vip_on_loopback: false,
+            holds_vip: vip_location.map(|location| location != VipLocation::Elsewhere),
+            is_vip_on_loopback: vip_location == Some(VipLocation::Loopback),
+            vip_interface: None,
             firmware_uuid,
         })
     }
 
-    /// Returns whether the machine currently holds the cluster's VIP. `None` if there is no VIP or the query fails.
-    async fn holds_vip(&self, transport: TalosTransport) -> Option<bool> {
-        let vip = match self.vip? {
+    /// `None` if there is no VIP or the query fails.
+    async fn locate_vip(&self, transport: TalosTransport) -> Option<VipLocation> {
+        let address = self.vip?;
+        let vip = match address {
             IpAddr::V4(vip) => vip.octets().to_vec(),
             IpAddr::V6(vip) => vip.octets().to_vec(),
         };
         let addresses = decode_resource_spec::<NodeAddresses>(
-            fetch_resource_spec::<NodeAddresses>(transport, CURRENT_ADDRESSES_ID).await,
+            fetch_resource_spec::<NodeAddresses>(transport.clone(), CURRENT_ADDRESSES_ID).await,
         )
         .ok()?;
-        Some(addresses.addresses.iter().any(|address| address.ip == vip))
+        if addresses.addresses.iter().any(|address| address.ip == vip) {
+            return Some(VipLocation::Interface);
+        }
+        // That list omits an address with host scope, as kube-vip adds it for BGP.
+        let id = format!("lo/{address}/{}", vip.len() * 8);
+        let is_on_loopback = fetch_resource_spec::<AddressStatus>(transport, &id).await.is_ok();
+        Some(if is_on_loopback { VipLocation::Loopback } else { VipLocation::Elsewhere })
     }
 
     /// Verifies that this connection leads to the expected machine, if a hostname is configured.

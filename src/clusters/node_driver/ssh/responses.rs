@@ -135,11 +135,14 @@ pub fn parse_identity(output: &str, vip: Option<IpAddr>) -> Result<MachineIdenti
     let addresses: Vec<IpAddr> = output.lines().filter_map(parse_address).collect();
     let host_name =
         value_for_key(output, "hostname").filter(|name| !name.is_empty()).ok_or_else(|| missing_field("hostname"))?;
+    let vip_line = output.lines().find(|line| vip.is_some() && parse_address(line) == vip);
+    let vip_interface = vip_line.and_then(|line| line.split_whitespace().nth(1));
+    let is_safe_in_command = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     Ok(MachineIdentity {
         host_name: sanitize_server_text(host_name),
         holds_vip: vip.filter(|_| !addresses.is_empty()).map(|vip| addresses.contains(&vip)),
-        is_vip_on_loopback: vip.is_some()
-            && output.lines().any(|line| parse_address(line) == vip && line.split_whitespace().nth(1) == Some("lo")),
+        is_vip_on_loopback: vip_interface == Some("lo"),
+        vip_interface: vip_interface.filter(|name| name.bytes().all(is_safe_in_command)).map(str::to_owned),
         firmware_uuid: value_for_key(output, "uuid").filter(|uuid| defib_config::is_uuid(uuid)).map(str::to_lowercase),
         ..MachineIdentity::default()
     })

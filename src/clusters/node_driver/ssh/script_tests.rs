@@ -419,13 +419,16 @@ fn never_removes_an_address_that_may_be_the_nodes_own() {
             ss*.4 | *route*.5) echo used ;;
             ss*.6) return 1 ;;
             *' del '*) echo "$*" ;;
+            *'^kube-vip$'*) echo ID ;;
           esac
         }
+        timeout() { echo "$*"; }
         for name in $(seq -f 192.0.2.%g 12) '192.0.2.*' eth0 -h ''; do
           change_state remove-vip "$name"; echo "status $?"
         done"#;
     let stdout = run_with_script_functions(dir.path(), commands);
-    assert!(stdout.starts_with("ip address del 192.0.2.1/32 dev eth2\nstatus 0\n"), "{stdout}");
+    let expected = "ip address del 192.0.2.1/32 dev eth2\n8 crictl --timeout 5s stop --timeout 2 ID\nstatus 0\n";
+    assert!(stdout.starts_with(expected) && stdout.matches(" stop ").count() == 1, "{stdout}");
     assert_eq!((stdout.matches(" del ").count(), stdout.matches("status 64").count()), (1, 15), "{stdout}");
 }
 

@@ -398,3 +398,18 @@ fn metrics_include_swap_and_the_watchdog() {
         assert_eq!((swap, metrics.has_hardware_watchdog), (expected_swap, expected_watchdog), "{lines}");
     }
 }
+
+#[test]
+fn identity_names_the_interface_of_the_vip_only_if_that_is_safe_in_a_command() {
+    let locate = |interface: &str| {
+        let output = format!(
+            "hostname=cp1\n1: lo    inet 127.0.0.1/8 scope host lo\n2: {interface}    inet {ADDRESS}/32 scope host x\n"
+        );
+        let identity = responses::parse_identity(&output, Some(ADDRESS)).unwrap();
+        assert_eq!(identity.holds_vip, Some(true));
+        (identity.vip_interface, identity.is_vip_on_loopback)
+    };
+    assert_eq!(locate("bond0.12"), (Some("bond0.12".to_owned()), false));
+    assert_eq!(locate("lo"), (Some("lo".to_owned()), true));
+    assert_eq!(locate("$(id)"), (None, false));
+}

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use defib_engine::observation::{
-    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, MirrorPod, PodExit, SCHEDULER_POD_NAME,
+    APISERVER_POD_NAME, CONTROLLER_MANAGER_POD_NAME, MirrorPod, NodeProgram, PodExit, SCHEDULER_POD_NAME,
 };
 use defib_formats::sanitize::sanitize_server_text;
 use defib_node_logs::parsers::secrets::mask_secrets_and_shorten;
@@ -71,10 +71,16 @@ pub(super) struct Lease {
 pub(super) struct LeaseSpec {
     holder_identity: String,
     pub(super) lease_duration_seconds: u64,
+    pub(super) lease_transitions: u64,
     pub(super) renew_time: ApiTime,
 }
 
 impl Lease {
+    pub(super) fn duration_unless_released(&self) -> Option<Duration> {
+        let seconds = u32::try_from(self.spec.lease_duration_seconds).unwrap_or(u32::MAX);
+        (!self.spec.holder_identity.is_empty()).then(|| Duration::from_secs(seconds.into()))
+    }
+
     /// Returns whether this node renews the lease. An API server's lease has the hostname in a label. The holder of a
     /// kubelet's lease is the hostname, and the holder of a leader lease is `HOSTNAME_UUID`.
     pub(super) fn is_written_by(&self, node: &str) -> bool {
@@ -189,12 +195,12 @@ struct StateDetails {
 }
 
 impl Pod {
-    /// Converts the mirror pod of one control plane component on `node`; `None` for every other pod. `node_time` is the
-    /// current time on that node's clock.
-    fn to_mirror_pod(&self, component: &str, node: &str, node_time: SystemTime) -> Option<MirrorPod> {
-        if self.spec.node_name != node || self.metadata.name != format!("{component}-{node}") {
-            return None;
-        }
+    pub(super) fn is_on_node(&self, node: &str) -> bool {
+        self.spec.node_name == node
+    }
+
+    /// Converts the status of one container. `node_time` is the current time on the node's clock.
+    fn to_mirror_pod(&self, component: &str, node_time: SystemTime) -> Option<MirrorPod> {
         let status = self.status.container_statuses.iter().find(|status| status.name == component)?;
         let age = |time: ApiTime| Some(time_between(time.0?, node_time));
         let to_exit = |exit: &StateDetails| {
@@ -222,8 +228,17 @@ impl Pod {
 
 /// Returns the control plane's mirror pods on one node, at most one for each component.
 pub(super) fn mirror_pods_on_node(pods: &[Pod], node: &str, node_time: SystemTime) -> Vec<MirrorPod> {
-    let find = |component: &str| pods.iter().find_map(|pod| pod.to_mirror_pod(component, node, node_time));
+    let find = |component: &str| {
+        let pod = pods.iter().find(|pod| pod.is_on_node(node) && pod.metadata.name == format!("{component}-{node}"))?;
+        pod.to_mirror_pod(component, node_time)
+    };
     CONTROL_PLANE_CONTAINERS.into_iter().filter_map(find).collect()
+}
+
+/// A node may have several, during a rollout or if another instance serves Services. One that runs counts.
+pub(super) fn kube_vip_pod_on_node(pods: &[Pod], node: &str, node_time: SystemTime) -> Option<MirrorPod> {
+    let own = pods.iter().filter(|pod| pod.is_on_node(node));
+    own.filter_map(|pod| pod.to_mirror_pod(NodeProgram::KubeVip.name(), node_time)).max_by_key(|pod| pod.running_for)
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use defib_engine::observation::{
     CONTROLLER_MANAGER_POD_NAME, ControlPlaneObjects, KubeletReport, LeaderElectionLeases, MirrorPod, NodeLeases,
-    NodeName, SCHEDULER_POD_NAME, UnknownStateCause,
+    NodeName, SCHEDULER_POD_NAME, UnknownStateCause, VipLease,
 };
 use defib_formats::sanitize::sanitize_server_text;
 use defib_transport::ProbeError;
 use serde::de::DeserializeOwned;
 
-use super::api_types::{Event, Lease, Node, ObjectList, Pod, mirror_pods_on_node, newest_warning, time_between};
+use super::api_types::{
+    Event, Lease, Node, ObjectList, Pod, kube_vip_pod_on_node, mirror_pods_on_node, newest_warning, time_between,
+};
 use super::lease_ages::{ControlPlaneLeases, LeaseAgeTracker, LeaseKind};
 use crate::client::object_reads::ObjectReader;
 use crate::probing::api_permissions::RBAC_DENIAL_RETRY_DELAY;
@@ -24,12 +26,17 @@ const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
 const EVENTS_PATH: &str = "/api/v1/namespaces/kube-system/events";
 /// The default name of kube-vip's lease for the control plane VIP.
 const VIP_LEASE_NAME: &str = "plndr-cp-lock";
+pub(crate) const VIP_LEASE_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/plndr-cp-lock";
+/// Most clusters do not have that lease.
+const MISSING_VIP_LEASE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 // With `resourceVersion=0`, the API server responds from its watch cache, without a request to etcd.
 const APISERVER_LEASES_QUERY: &str =
     "?resourceVersion=0&labelSelector=apiserver.kubernetes.io%2Fidentity%3Dkube-apiserver";
 const NODES_QUERY: &str = "?resourceVersion=0&labelSelector=node-role.kubernetes.io%2Fcontrol-plane";
 const PODS_QUERY: &str = "?resourceVersion=0&labelSelector=tier%3Dcontrol-plane";
+/// The labels of kube-vip's generated DaemonSet and of its Helm chart. Its static pod has none.
+const KUBE_VIP_PODS_QUERY: &str = "?resourceVersion=0&labelSelector=app.kubernetes.io%2Fname+in+(kube-vip-ds,kube-vip)";
 /// The watch cache would ignore the limit.
 const NODE_LEASE_SAMPLE_QUERY: &str = "?limit=200";
 
@@ -61,7 +68,8 @@ struct MatchedNode<'a> {
 pub(super) struct ObjectPoller {
     /// The etcd probes report the leader leases and the leases of all nodes.
     pub(super) reads_leases_from_etcd: bool,
-    reads_vip_lease: bool,
+    /// When kube-vip's lease is read next. `None` if the cluster has no VIP.
+    reads_vip_lease_from: Option<Instant>,
     /// When each denied collection may be requested again.
     denied_until: BTreeMap<&'static str, Instant>,
     lease_ages: LeaseAgeTracker,
@@ -70,8 +78,8 @@ pub(super) struct ObjectPoller {
 }
 
 impl ObjectPoller {
-    pub(super) fn new(reads_vip_lease: bool) -> ObjectPoller {
-        ObjectPoller { reads_vip_lease, ..ObjectPoller::default() }
+    pub(super) fn new(has_vip: bool) -> ObjectPoller {
+        ObjectPoller { reads_vip_lease_from: has_vip.then(Instant::now), ..ObjectPoller::default() }
     }
 
     /// Whether the first request was denied recently. No other request is sent then.
@@ -100,14 +108,16 @@ impl ObjectPoller {
         for node in &nodes {
             leases.kubelets.extend(self.get_lease(reader, NODE_LEASES_PATH, node.name).await?);
         }
-        if self.reads_vip_lease {
-            let lease = self.get_lease(reader, KUBE_SYSTEM_LEASES_PATH, VIP_LEASE_NAME).await?;
-            leases.leaders.extend(lease.filter(|lease| nodes.iter().any(|node| lease.is_written_by(node.name))));
+        if self.reads_vip_lease_from.is_some_and(|from| Instant::now() >= from) {
+            match self.get_lease(reader, KUBE_SYSTEM_LEASES_PATH, VIP_LEASE_NAME).await? {
+                Some(lease) => leases.leaders.push(lease),
+                None => self.reads_vip_lease_from = Some(Instant::now() + MISSING_VIP_LEASE_RETRY_DELAY),
+            }
         }
         let ready: Vec<&str> =
             nodes.iter().filter(|node| node.configured.is_apiserver_ready).map(|node| node.name).collect();
         self.lease_ages.observe(&leases, &ready, Instant::now());
-        let mut objects = ControlPlaneObjects::default();
+        let mut objects = ControlPlaneObjects { vip_lease: self.vip_lease(&leases), ..ControlPlaneObjects::default() };
         for node in &nodes {
             objects.kubelets.insert(node.configured.name.clone(), self.kubelet_report(node, &leases));
         }
@@ -124,6 +134,15 @@ impl ObjectPoller {
         Ok(objects)
     }
 
+    fn vip_lease(&self, leases: &ControlPlaneLeases) -> Option<VipLease> {
+        let lease = leases.leaders.iter().find(|lease| lease.metadata.name == VIP_LEASE_NAME)?;
+        Some(VipLease {
+            renewal_age: self.lease_ages.age(LeaseKind::Leader, VIP_LEASE_NAME)?,
+            duration: lease.duration_unless_released(),
+            transitions: lease.spec.lease_transitions,
+        })
+    }
+
     fn kubelet_report(&self, node: &MatchedNode<'_>, leases: &ControlPlaneLeases) -> KubeletReport {
         let apiserver_lease = leases.apiserver_on(node.name).map(|lease| &lease.metadata.name);
         KubeletReport {
@@ -133,7 +152,7 @@ impl ObjectPoller {
             lease_age: self.lease_ages.age(LeaseKind::Kubelet, node.name),
             apiserver_lease_age: apiserver_lease.and_then(|name| self.lease_ages.age(LeaseKind::Apiserver, name)),
             holds_vip_lease: self.lease_ages.is_leader(leases, VIP_LEASE_NAME, node.name),
-            mirror_pods: Vec::new(),
+            ..KubeletReport::default()
         }
     }
 
@@ -151,11 +170,14 @@ impl ObjectPoller {
             objects.node_leases = self.summarize_node_leases(reader, nodes).await?;
         }
         let pods: Vec<Pod> = self.list(reader, PODS_PATH, PODS_QUERY).await?.unwrap_or_default();
+        let kube_vip_pods =
+            if objects.vip_lease.is_some() { self.read_kube_vip_pods(reader, nodes).await? } else { Vec::new() };
         let mut failing = Vec::new();
         for node in nodes {
             let Some(report) = objects.kubelets.get_mut(node.configured.name) else { continue };
             let Some(node_time) = self.lease_ages.estimated_node_clock(node.name) else { continue };
             report.mirror_pods = mirror_pods_on_node(&pods, node.name, node_time);
+            report.kube_vip_pod = kube_vip_pod_on_node(&kube_vip_pods, node.name, node_time);
             if report.stale_lease_age().is_none() {
                 let recent = report.mirror_pods.iter().filter(|pod| has_failed_recently(pod));
                 failing.extend(recent.map(|pod| (format!("{}-{}", pod.name, node.name), node_time)));
@@ -180,6 +202,22 @@ impl ObjectPoller {
             }
         }
         Ok(())
+    }
+
+    async fn read_kube_vip_pods(
+        &mut self,
+        reader: &mut ObjectReader<'_>,
+        nodes: &[MatchedNode<'_>],
+    ) -> Result<Vec<Pod>, ProbeError> {
+        let mut pods: Vec<Pod> = self.list(reader, PODS_PATH, KUBE_VIP_PODS_QUERY).await?.unwrap_or_default();
+        for node in nodes {
+            if !pods.iter().any(|pod| pod.is_on_node(node.name)) {
+                pods.extend(
+                    self.read::<Pod>(reader, PODS_PATH, &format!("/kube-vip-{}?resourceVersion=0", node.name)).await?,
+                );
+            }
+        }
+        Ok(pods)
     }
 
     /// Summarizes the leases of the control plane nodes. If at least two thirds of them are stale, also samples the

@@ -24,6 +24,10 @@ struct TestCluster {
 
 impl TestCluster {
     async fn start(respond: fn(&str) -> (u16, Value)) -> TestCluster {
+        TestCluster::start_with_vip(None, respond).await
+    }
+
+    async fn start_with_vip(vip: Option<&str>, respond: fn(&str) -> (u16, Value)) -> TestCluster {
         let ca = TestCa::new();
         let directory = tempfile::tempdir().unwrap();
         let requests = Arc::new(std::sync::Mutex::new(Vec::new()));
@@ -35,8 +39,9 @@ impl TestCluster {
         })
         .await;
         let nodes = vec![NodeConfig::new("down", [127, 0, 0, 2].into()), NodeConfig::new("first", LOOPBACK)];
-        let cluster =
+        let mut cluster =
             kubernetes_only_config(nodes, ca.write_client_credential(directory.path()), server.address.port());
+        cluster.vip = vip.map(|vip| vip.parse::<std::net::SocketAddr>().unwrap().into());
         let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
         TestCluster { observer, requests, _server: server, _directory: directory }
     }
@@ -184,6 +189,31 @@ async fn reads_leases_and_pods_from_the_ready_apiserver() {
     let again = cluster.objects().await;
     assert_eq!(again.kubelets["first"].mirror_pods[1].last_warning, expected.last_warning);
     assert_eq!(cluster.take_requests(), cached, "events are not read at every probe");
+}
+
+#[tokio::test]
+async fn reads_the_pods_of_kube_vip_only_if_its_lease_exists() {
+    let vip = Some("127.0.0.3:6443");
+    let cluster = TestCluster::start_with_vip(vip, |target| match target {
+        _ if target.contains("plndr-cp-lock") => (200, lease("plndr-cp-lock", "cp1", "29:58")),
+        _ if target.contains("kube-vip-ds") => (200, json!({"items": []})),
+        _ if target.contains("pods/kube-vip-cp1") => {
+            (200, pod("kube-vip", &json!({"state": {"waiting": {"reason": "ImagePullBackOff"}}})))
+        }
+        _ => crash_looping_cluster(target),
+    })
+    .await;
+    let objects = cluster.objects().await;
+    let lease = objects.vip_lease.unwrap();
+    assert_eq!((lease.renewal_age.as_secs(), lease.duration), (2, Some(Duration::from_secs(15))));
+    let kubelet = &objects.kubelets["first"];
+    assert!(kubelet.holds_vip_lease);
+    assert_eq!(kubelet.kube_vip_pod.as_ref().unwrap().waiting_reason.as_deref(), Some("ImagePullBackOff"));
+
+    let cluster = TestCluster::start_with_vip(vip, crash_looping_cluster).await;
+    assert_eq!([cluster.objects().await.vip_lease, cluster.objects().await.vip_lease], [None, None]);
+    let is_about_vip = |target: &&String| target.contains("plndr") || target.contains("kube-vip");
+    assert_eq!(cluster.take_requests().iter().filter(is_about_vip).count(), 1);
 }
 
 #[tokio::test]

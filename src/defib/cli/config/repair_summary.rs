@@ -66,7 +66,7 @@ impl<'a> RepairSummary<'a> {
             let is_supported = playbook.is_supported_on(cluster.platform(), cluster.supports_ssh());
             let has_target = (!playbook.uses_hypervisor() || cluster.hypervisor.is_some())
                 && (playbook.trigger.rule.layer() != StackLayer::Etcd || cluster.has_etcd())
-                && playbook.fits_vip_provider(vip_provider);
+                && playbook.fits_vip_provider(vip_provider, cluster.platform());
             // `power-on` and `power-cycle` need a confirmation in every mode.
             let needs_operator = playbook.is_manual_only() || playbook.uses_fence_agent();
             is_supported && has_target && !playbook.is_read_only() && !needs_operator

@@ -78,6 +78,8 @@ pub(super) struct SetupChoices {
     alert: Option<(AlertType, String)>,
     pub(super) repairs: Repairs,
     pub(super) installs_node_access: bool,
+    /// Allowed besides the recommended ones, whose list never grows.
+    pub(super) kube_vip_playbooks: &'static [&'static str],
 }
 
 impl ChoiceArgs {
@@ -130,7 +132,7 @@ impl ChoiceArgs {
             None => YesOrNo::No,
         };
         let alert = url.map(|url| (self.alert_type.unwrap_or_else(|| recognize_service(&url)), url));
-        Ok(SetupChoices { alert, repairs, installs_node_access: node_access == YesOrNo::Yes })
+        Ok(SetupChoices { alert, repairs, installs_node_access: node_access == YesOrNo::Yes, kube_vip_playbooks: &[] })
     }
 }
 
@@ -202,12 +204,15 @@ impl SetupChoices {
     /// Returns the cluster's keys that allow repairs. In `ask` mode, a window would ask for approvals at night.
     pub(super) fn repair_lines(&self) -> Vec<String> {
         let window = "    defragment-window: { days: [sun], from: \"03:00\", to: \"05:00\" }   # UTC";
-        let lines = match self.repairs {
-            Repairs::Off => [].as_slice(),
-            Repairs::Ask => &["    arm: recommended"],
-            Repairs::Automatic => &["    arm: recommended", window],
+        let arm = match self.kube_vip_playbooks {
+            [] => "    arm: recommended".to_owned(),
+            names => format!("    arm: [recommended, {}]   # kube-vip manages the VIP", names.join(", ")),
         };
-        lines.iter().map(|line| (*line).to_owned()).collect()
+        match self.repairs {
+            Repairs::Off => Vec::new(),
+            Repairs::Ask => vec![arm],
+            Repairs::Automatic => vec![arm, window.to_owned()],
+        }
     }
 
     /// Returns the lines of the plan.
@@ -223,7 +228,10 @@ impl SetupChoices {
         let kind = self.alert.as_ref().and_then(|(kind, _)| kind.to_possible_value());
         let alerts =
             kind.map(|kind| format!("  send alerts and warnings to your URL ({}), and a test now", kind.get_name()));
-        ["When it runs, defib will:".to_owned(), repairs.to_owned()].into_iter().chain(alerts).collect()
+        let of_kube_vip = (self.repairs != Repairs::Off && !self.kube_vip_playbooks.is_empty())
+            .then(|| format!("  repair kube-vip likewise ({})", self.kube_vip_playbooks.join(", ")));
+        let first = ["When it runs, defib will:".to_owned(), repairs.to_owned()];
+        first.into_iter().chain(of_kube_vip).chain(alerts).collect()
     }
 }
 

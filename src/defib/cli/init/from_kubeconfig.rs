@@ -18,6 +18,7 @@ use defib_clusters::credential_setup::verification::{RBAC_PROTECTED_API_PATH, ve
 use defib_clusters::discovery::{
     DiscoveredCluster, EndpointKind, EndpointOnlyReason, ProxyKind, daemon_incompatibility_reason, render_cluster_entry,
 };
+use defib_engine::platform::Platform;
 use defib_system::timeout_clock::StallExcludingInstant;
 
 use super::super::confirmation::{ask_to_continue, can_prompt};
@@ -88,6 +89,9 @@ async fn plan_and_apply(
     let mut job_changes = Vec::new();
     if args.is_guided() {
         *choices = args.choices.ask(args.may_prompt(), cluster.platform.kubelet_unit().is_some())?;
+        if cluster.platform == Platform::Kubeadm && cluster.uses_kube_vip(&client).await {
+            choices.kube_vip_playbooks = &["revive-vip", "remove-stale-vip"];
+        }
         if args.choices.ask_for_job_checks(args.may_prompt())? {
             job_changes = plan_changes(job_objects()).await?;
         }

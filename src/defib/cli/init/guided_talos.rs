@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use defib_clusters::client::talos::{ConfigFileCredential, TalosClient, read_talos_access_level};
 use defib_config::TalosCredential;
-use defib_engine::observation::NodeAccessLevel;
+use defib_engine::observation::{NodeAccessLevel, NodeProgram};
 use defib_engine::platform::talos::role_name;
 use defib_transport::credential_cache::CredentialCache;
 
@@ -48,6 +48,9 @@ pub(super) fn run(args: &InitArgs, mut draft: ConfigDraft) -> Result<CliExit, Cl
     files.check_writable().map_err(|reason| report_usage_error(&reason))?;
     let supports_ssh = false;
     draft.choices = args.choices.ask(args.may_prompt(), supports_ssh)?;
+    if draft.choices.repairs != Repairs::Off && uses_kube_vip(&draft, &admin)? {
+        draft.choices.kube_vip_playbooks = &["revive-vip"];
+    }
     files.alert_file = draft.choices.alert_file(&args.output);
     files.check_writable().map_err(|reason| report_usage_error(&reason))?;
     let access =
@@ -71,6 +74,17 @@ pub(super) fn run(args: &InitArgs, mut draft: ConfigDraft) -> Result<CliExit, Cl
         print_line(&format!("  {} --config {} credentials job-checks", program_name(), shell_quote(&args.output)));
     }
     Ok(super::finish::finish_setup(args, &draft.choices))
+}
+
+fn uses_kube_vip(draft: &ConfigDraft, talos: &TalosCredential) -> Result<bool, CliExit> {
+    let Some(endpoint) = draft.vip.as_ref().and(draft.control_plane.endpoint_that_listed_nodes) else {
+        return Ok(false);
+    };
+    let containers = build_tokio_runtime()?.block_on(async {
+        let credential = Arc::new(CredentialCache::new(ConfigFileCredential::from_talosconfig(talos)));
+        TalosClient::new(credential, endpoint).kube_system_containers(CALL_TIMEOUT).await
+    });
+    Ok(containers.iter().flatten().any(|container| container.name == NodeProgram::KubeVip.name()))
 }
 
 /// `access` is that of the new talosconfig, if one is made.

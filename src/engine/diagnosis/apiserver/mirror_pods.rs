@@ -45,17 +45,18 @@ pub(crate) fn node_state_from_api<'a>(view: &ClusterView<'a>, node: &NodeName) -
 
 /// Returns the mirror pods of a node; `None` if it has none, or if their status may be out of date.
 pub(super) fn current_mirror_pods<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a [MirrorPod]> {
+    current_kubelet_report(view, node).map(|kubelet| kubelet.mirror_pods.as_slice()).filter(|pods| !pods.is_empty())
+}
+
+/// Returns what the node's kubelet has written, unless the status of its pods may be out of date.
+pub(crate) fn current_kubelet_report<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a KubeletReport> {
     let kubelet = node_state_from_api(view, node)?;
     let is_kubelet_working =
         kubelet.lease_age.is_some() && kubelet.stale_lease_age().is_none() && kubelet.is_node_ready != Some(false);
     let changed_at = view.observations.probe_history.apiserver_readiness_changed_at(node);
     let is_apiserver_working =
         view.is_apiserver_ready(node) && changed_at.is_none_or(|at| view.now.duration_since(at) >= STATUS_UPDATE_DELAY);
-    if is_kubelet_working && is_apiserver_working && !kubelet.mirror_pods.is_empty() {
-        Some(&kubelet.mirror_pods)
-    } else {
-        None
-    }
+    (is_kubelet_working && is_apiserver_working).then_some(kubelet)
 }
 
 /// Whether the container exits soon after every start. The restart count alone may be months old.
@@ -84,7 +85,7 @@ pub(super) fn is_crash_looping(
 }
 
 /// Describes the container's state, restarts, last exit and last warning. The text starts with the container's name.
-pub(super) fn describe_pod(pod: &MirrorPod) -> String {
+pub(crate) fn describe_pod(pod: &MirrorPod) -> String {
     let state = match (pod.running_for, &pod.waiting_reason) {
         (Some(time), _) if pod.is_ready => format!("has been running for {}", HumanDuration(time)),
         (Some(time), _) => format!("has been running for {} but is not ready", HumanDuration(time)),

@@ -61,9 +61,14 @@ pub(crate) static VIP_MOVE_WINDOW: Threshold = Threshold {
     default_value_source: "the etcd mixin also uses 15 minutes",
 };
 
-/// Returns the times at which the VIP recently moved between nodes.
+/// Returns the times at which the VIP recently moved between nodes. While a stale holder keeps the address, defib's
+/// connections move more often than kube-vip's lease.
 fn recent_vip_move_times(view: &ClusterView<'_>) -> Vec<MonotonicTime> {
-    view.observations.probe_history.vip_moves_since(view.now - view.threshold_duration(&VIP_MOVE_WINDOW)).collect()
+    let since = view.now - view.threshold_duration(&VIP_MOVE_WINDOW);
+    let mut times = Vec::from_iter(view.observations.probe_history.vip_moves_since(since));
+    let lease_moves = view.observations.vip_manager_history.lease_move_count_since(since);
+    times.drain(..times.len().saturating_sub(lease_moves.unwrap_or(usize::MAX)));
+    times
 }
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
@@ -98,7 +103,7 @@ fn describe_possible_cause(view: &ClusterView<'_>) -> String {
     } else {
         "not all API servers stayed ready"
     };
-    match super::manager::describe_kube_vip_fault(view) {
+    match super::manager::describe_kube_vip_restarts(view) {
         Some(fault) => format!("{fault}, and {apiservers}"),
         None => format!("{apiservers}. The VIP manager may be restarting or losing leader elections"),
     }

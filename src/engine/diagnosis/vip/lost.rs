@@ -62,9 +62,16 @@ fn assess(view: &ClusterView<'_>, _finding_was_open: bool) -> RuleVerdict {
         Some(failure) => {
             let detail = super::manager::describe_failed_vip(view).map(|detail| format!("; {detail}"));
             RuleVerdict::raised(format!("the last probe failed ({failure}){}", detail.unwrap_or_default()))
+                .mark_evidence_names_cause_if(has_no_working_manager(view))
         }
         None => RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Vip)),
     }
+}
+
+/// Whether only the VIP's manager keeps the ready API servers from serving it. No weakness then explains the loss.
+fn has_no_working_manager(view: &ClusterView<'_>) -> bool {
+    let ready = view.apiserver_nodes().filter(|node| view.is_apiserver_ready(node));
+    ready.map(|node| view.can_take_vip(node)).max() == Some(false)
 }
 
 /// Whether no API server port accepts or refuses defib's connections, although nodes respond on other ports. The same

@@ -2,16 +2,20 @@
 //!
 //! defib detects this from the certificates of new connections, if each API server has its own. The finding opens at
 //! [`CHANGES_OPEN_THRESHOLD`] changes within [`HOLDER_CHANGE_WINDOW`] and closes below [`CHANGES_CLEAR_THRESHOLD`].
-//! A failover and a failback are not enough. defib's connections may never reach the second holder, so with access to
-//! the nodes, a second rule compares their addresses. That rule triggers no built-in playbook.
+//! A failover and a failback are not enough. defib's connections may never reach the second holder, and one whose
+//! kube-vip is dead sends no ARP. So with access to the nodes, a second rule compares their addresses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::diagnosis::apiserver::mirror_pods::control_plane_objects;
+use crate::diagnosis::placeholders::{PlaceholderValues, STALE_VIP_HOLDER, VIP_INTERFACE, collect_placeholder_values};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{MachineIdentity, ProbeKind};
+use crate::interface::settings::VipProvider;
+use crate::interface::vip_manager::VipManagerState;
+use crate::observation::{MachineIdentity, NodeName, ProbeKind};
 use crate::reason::{UnknownVerdictReason, join_with_and};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::debounce::DebounceTiming;
@@ -85,7 +89,7 @@ pub(crate) static HOLDER_CHANGE_WINDOW: Threshold = Threshold {
 };
 
 fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
-    if view.endpoint_is_load_balancer() {
+    if view.endpoint_is_load_balancer() || has_one_holder_since_last_switch(view) {
         return RuleVerdict::ConditionAbsent;
     }
     let window = view.threshold_duration(&HOLDER_CHANGE_WINDOW);
@@ -95,7 +99,7 @@ fn assess(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
     let limit =
         view.threshold_as_integer(if finding_was_open { &CHANGES_CLEAR_THRESHOLD } else { &CHANGES_OPEN_THRESHOLD });
     // More entries than distinct nodes means that the VIP returned to a node, and did not just move on.
-    if changes as u64 >= limit && holders.len() > nodes.len() && !has_one_holder_since_last_switch(view) {
+    if changes as u64 >= limit && holders.len() > nodes.len() {
         let nodes = Vec::from_iter(nodes).join(" and ");
         let plural = if changes == 1 { "" } else { "es" };
         return RuleVerdict::raised(format!(
@@ -119,6 +123,9 @@ fn has_one_holder_since_last_switch(view: &ClusterView<'_>) -> bool {
 }
 
 fn assess_addresses(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdict {
+    if is_shared_on_purpose(view) {
+        return RuleVerdict::ConditionAbsent;
+    }
     let mut holders = Vec::new();
     let mut overlap = Duration::MAX;
     let mut unknown = None;
@@ -137,10 +144,46 @@ fn assess_addresses(view: &ClusterView<'_>, finding_was_open: bool) -> RuleVerdi
         _ if holders.len() > 1
             && (finding_was_open || view.time_until_settled(view.now - overlap, FAILOVER_OVERLAP).is_zero()) =>
         {
-            RuleVerdict::raised(format!("{} have the address", join_with_and(&holders))).with_time_since_onset(overlap)
+            RuleVerdict::raised(describe_holders(view, &holders)).with_time_since_onset(overlap)
         }
         _ if holders.len() > 1 => RuleVerdict::Unknown(UnknownVerdictReason::SingleSample(ProbeKind::MachineIdentity)),
         Some(reason) => RuleVerdict::Unknown(reason),
         None => RuleVerdict::ConditionAbsent,
     }
+}
+
+/// With BGP, a router may spread the connections over all nodes. kube-vip then holds no election.
+fn is_shared_on_purpose(view: &ClusterView<'_>) -> bool {
+    match view.vip_manager() {
+        None => view.settings.vip_provider == Some(VipProvider::LoadBalancer),
+        Some(VipProvider::KubeVip) => {
+            control_plane_objects(view).is_some_and(|all| all.vip_lease.is_none() && !all.kubelets.is_empty())
+                && view.apiserver_nodes().all(|node| view.reports_holding_vip(node) == Some(true))
+        }
+        Some(_) => false,
+    }
+}
+
+/// Returns a node that has the address without kube-vip's lease, and the node that has both.
+fn stale_and_rightful_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, &'a NodeName)> {
+    view.nodes().iter().find_map(|node| Some((node, view.rightful_vip_holder_besides(node)?)))
+}
+
+fn describe_holders(view: &ClusterView<'_>, holders: &[&NodeName]) -> String {
+    let text = format!("{} have the address", join_with_and(holders));
+    let Some((stale, holder)) = stale_and_rightful_holder(view) else { return text };
+    let state = match view.vip_manager_state(VipProvider::KubeVip, stale) {
+        VipManagerState::Unknown => String::new(),
+        state => format!(". On {stale}, kube-vip is {}", state.label()),
+    };
+    format!("{text}, but only {holder} holds kube-vip's lease{state}")
+}
+
+/// Names the stale holder and its interface for the step that removes the address.
+pub(crate) fn placeholder_values(view: &ClusterView<'_>) -> PlaceholderValues {
+    let values = stale_and_rightful_holder(view).and_then(|(stale, _)| {
+        let interface = view.node_probe_data::<MachineIdentity>(stale).ok()?.vip_interface.clone()?;
+        Some([(STALE_VIP_HOLDER, stale.clone()), (VIP_INTERFACE, interface)])
+    });
+    collect_placeholder_values(values.into_iter().flatten())
 }

@@ -96,13 +96,11 @@ impl<'a> ClusterView<'a> {
         if matching.next().is_none() { Some(first) } else { None }
     }
 
-    /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
+    /// Returns the current VIP holder, identified by its certificate, or else by the nodes' own reports.
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
-        match self.lookup_vip_probe().probe_data() {
-            Some(_) => self.observations.probe_history.last_vip_holder_by_certificate(),
-            None if self.endpoint_is_load_balancer() => None,
-            None => self.sole_self_reported_vip_holder(),
-        }
+        let by_certificate = self.observations.probe_history.last_vip_holder_by_certificate();
+        let by_report = || self.sole_self_reported_vip_holder().filter(|_| !self.endpoint_is_load_balancer());
+        by_certificate.filter(|_| self.lookup_vip_probe().probe_data().is_some()).or_else(by_report)
     }
 
     /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.

@@ -97,7 +97,13 @@ impl ClusterStateJson {
             ),
             None => (true, "- not configured".to_owned()),
         };
-        rows.push((healthy, format!("{:<10} {vip}", StackLayer::Vip.name())));
+        rows.push(match self.vip_manager_cell() {
+            Some((name, manager)) => (
+                healthy && manager.level <= HealthLevel::Unknown,
+                format!("{:<10} {:<MIN_COLUMN_WIDTH$}{name} {manager}", StackLayer::Vip.name(), format!("{vip}  ")),
+            ),
+            None => (healthy, format!("{:<10} {vip}", StackLayer::Vip.name())),
+        });
         (header, rows)
     }
 

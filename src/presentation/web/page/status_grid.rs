@@ -76,9 +76,12 @@ fn layer_row(ctx: &ClusterPageContext<'_>, layer: StackLayer) -> Markup {
 }
 
 fn controller_row(ctx: &ClusterPageContext<'_>, name: &str, component: Component) -> Markup {
-    let state = ctx.state.controller_cell(component);
+    whole_row(ctx, name, &ctx.state.controller_cell(component))
+}
+
+fn whole_row(ctx: &ClusterPageContext<'_>, name: &str, state: &StatusCell) -> Markup {
     let is_failing = state.level > HealthLevel::Unknown;
-    html! { tr.whole { th scope="row" { (name) } (cell(&state, ctx.cluster.nodes.len(), is_failing)) } }
+    html! { tr.whole { th scope="row" { (name) } (cell(state, ctx.cluster.nodes.len(), is_failing)) } }
 }
 
 /// Returns the lowest layer of the root cause. `None` if defib is unsure or there is no outage or degradation.
@@ -142,6 +145,7 @@ fn vip_row(ctx: &ClusterPageContext<'_>) -> Markup {
                 (cell(&vip_cell, nodes.len(), true))
             }
         }
+        @if let Some((name, manager)) = ctx.state.vip_manager_cell() { (whole_row(ctx, name, &manager)) }
     }
 }
 

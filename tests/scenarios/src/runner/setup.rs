@@ -52,6 +52,7 @@ impl ClusterSetup {
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
             ["vip"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Vip)),
             ["vip-provider", "talos"] => cluster_settings.vip_provider = Some(VipProvider::Talos),
+            ["vip-provider", "load-balancer"] => cluster_settings.vip_provider = Some(VipProvider::LoadBalancer),
             ["vip-provider", "kube-vip"] => cluster_settings.vip_provider = Some(VipProvider::KubeVip),
             ["logs"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::ReceivedLogs)),
             ["snapshots"] => drop(cluster_settings.enabled_probes.insert(ProbeKind::Snapshots)),
