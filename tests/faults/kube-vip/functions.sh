@@ -5,7 +5,7 @@ manifest=/etc/kubernetes/manifests/kube-vip.yaml
 
 kube() { kubectl -s "https://$ADDRESS:6443" -n kube-system "$@"; }
 signal_kube_vip() { kill "-$1" "$(container_pid kube-vip)"; }
-is_frozen() { ps -o stat= -C kube-vip | grep T; }
+is_frozen() { pgrep --runstates T -x kube-vip; }
 has_no_kube_vip() { ! pgrep -x kube-vip; }
 kube_vip_runs() { cri ps -q --name '^kube-vip$' | grep .; }
 vip_is_down() { ! is_api_ready "$VIP"; }
