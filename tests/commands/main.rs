@@ -21,7 +21,7 @@ use sandbox::CommandSandbox;
 const CONCURRENCY: usize = 4;
 
 /// The message with which each binary reports a failed connection.
-const CONNECTION_ERRORS: [(&str, &[&str]); 9] = [
+const CONNECTION_ERRORS: [(&str, &[&str]); 10] = [
     ("talosctl", &["connection refused"]),
     ("kubectl", &["connection refused", "was refused"]),
     ("kubeadm", &["connection refused"]),
@@ -30,6 +30,7 @@ const CONNECTION_ERRORS: [(&str, &[&str]); 9] = [
     ("crictl", &["containerd.sock: connect: no such file"]),
     ("systemctl", &["Failed to connect to", "not on a tty", "--now cannot be used when systemd is not running"]),
     ("dmesg", &["read kernel buffer failed"]),
+    ("ip", &["RTNETLINK answers: Operation not permitted"]),
     ("nc", &["Connection refused"]),
 ];
 

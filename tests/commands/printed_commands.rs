@@ -57,7 +57,9 @@ const IGNORED_NON_COMMANDS: [&str; 7] = [
 ];
 
 /// Sample values for uppercase words and for names in braces. `@` stands for an address.
-const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 12] = [
+const PLACEHOLDER_SAMPLE_VALUES: [(&str, &str); 14] = [
+    ("lo", "INTERFACE"),
+    ("127.0.0.1/32", "VIP/32"),
     ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {source_address} {node_list}"),
     ("https://127.0.0.1:6443", "'{server}' {server}"),
     ("101", "VMID {vm} {id}"),
