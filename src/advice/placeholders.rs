@@ -125,6 +125,7 @@ impl TemplateVars<'_> {
             ("{ready}", TemplateValue::Address(self.ready_node_address), "ADDRESS"),
             ("{holder}", TemplateValue::Address(self.vip_holder_address), "HOLDER"),
             ("{vip-address}", TemplateValue::Address(self.vip.filter(|vip| is_ip_address(vip))), "VIP"),
+            ("{vip-bits}", TemplateValue::Number(Some(if is_ipv6 { 128 } else { 32 })), ""),
             ("{vip}", TemplateValue::Address(self.vip), "VIP"),
             ("{vm}", TemplateValue::Number(self.vm_id), "VMID"),
             ("{neighbour}", TemplateValue::Number(self.busiest_guest_id), "VMID"),

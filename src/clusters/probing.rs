@@ -47,7 +47,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use self::adaptive_timeout::{AdaptiveTimeout, ProbeTimeouts, min_conclusive_wait};
 use self::apiserver_startup::ApiServerStartupTracker;
-pub(crate) use self::control_plane_objects::VIP_LEASE_PATH;
+pub(crate) use self::control_plane_objects::{Lease, vip_lease_path};
 use self::probe_client::{ProbeClient, build_cluster_clients};
 use self::readiness::Readiness;
 use self::ssh_watch_cache::SshWatchCache;

@@ -169,7 +169,7 @@ fn check_vip(view: &ClusterView<'_>, node: &NodeName) -> CheckResult {
     };
     match view.vip_manager().filter(|provider| view.vip_manager_state(*provider, peer) == VipManagerState::Unknown) {
         Some(provider) => (
-            GateOutcome::Passed,
+            GateOutcome::NotChecked,
             reason!(
                 "the VIP is working, but defib cannot see {service} on {peer}",
                 service = provider.program_name(),

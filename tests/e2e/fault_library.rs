@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use cluster::FaultCluster;
-use defib_faults::{Fault, LabKind, Library, Outcome};
+use defib_faults::{Fault, LabKind, Library, Outcome, ResultTable};
 use defib_harness::exit_codes::EXIT_USAGE;
 use defib_lab::Lab;
 use defib_lab::layout::LAB_NAME_VAR;
@@ -52,7 +52,9 @@ pub(crate) fn play_selected() {
     };
     let workers = Vec::from_iter((1..=jobs).map(spawn_worker));
     let exits = Vec::from_iter(workers.into_iter().map(|mut worker| worker.wait().unwrap()));
-    let has_passed = print_table(&library, &faults) && exits.iter().all(ExitStatus::success);
+    let table = read_table(&library, &faults);
+    println!("\n{table}The screens, reports and recordings are in {}.", results_root().display());
+    let has_passed = table.has_passed() && exits.iter().all(ExitStatus::success);
     for fault in not_run {
         println!("NOT RUN {}: it needs {}=FILE, a kube-vip binary", fault.name, kube_vip::BINARY_VAR);
     }
@@ -76,7 +78,9 @@ pub(crate) fn play_on_running_kubeadm_lab(lab: &Lab, home: &Path, filter: &str) 
             println!("{}", std::fs::read_to_string(results_dir(fault).join(player::TRANSCRIPT_FILE)).unwrap());
         }
     }
-    assert!(print_table(&library, &faults), "see the table and the transcripts above");
+    let table = read_table(&library, &faults);
+    println!("{table}");
+    assert!(table.has_passed(), "the transcripts are above\n{table}");
 }
 
 /// Plays faults until none is left. Workers begin on different kinds of lab, so that each kind starts as rarely as
@@ -161,14 +165,10 @@ fn save_outcome(fault: &Fault, outcome: &Outcome) {
     std::fs::write(results_dir(fault).join(OUTCOME_FILE), serde_json::to_string(outcome).unwrap()).unwrap();
 }
 
-/// Returns whether the run has passed.
-fn print_table(library: &Library, faults: &[&Fault]) -> bool {
+fn read_table(library: &Library, faults: &[&Fault]) -> ResultTable {
     let read_outcome = |fault: &&Fault| match std::fs::read(results_dir(fault).join(OUTCOME_FILE)) {
         Ok(json) => serde_json::from_slice(&json).unwrap(),
         Err(_) => Outcome { fault: fault.name.clone(), error: Some("its worker failed".into()), ..Outcome::default() },
     };
-    let outcomes = Vec::from_iter(faults.iter().map(read_outcome));
-    let table = library.table(&outcomes);
-    println!("\n{table}The screens, reports and recordings are in {}.", results_root().display());
-    table.has_passed()
+    library.table(&Vec::from_iter(faults.iter().map(read_outcome)))
 }

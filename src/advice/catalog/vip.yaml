@@ -89,7 +89,7 @@ steps:
       - { when: [keepalived], omit: true }
       - when: [stale-holder-known]
         text: On {stale-holder}, remove the address, as root
-        command: ip address del {vip-address}/32 dev {vip-interface}
+        command: ip address del {vip-address}/{vip-bits} dev {vip-interface}
         note: If kube-vip runs there, restart it.
         needs: [peers]
   correct-kube-vip:
@@ -105,7 +105,8 @@ steps:
     kind: fix
     text: >-
       For "forbidden", restore the ClusterRoleBinding of the user in the log. A DaemonSet has its own. For
-      `kubernetes-admin`, run this on the node that has `super-admin.conf`, as root
+      `kubernetes-admin`, this gives every copy of `admin.conf` full access again. Unless the binding was deleted to
+      revoke one, run it on the node that has `super-admin.conf`, as root
     command: >-
       kubectl --kubeconfig /etc/kubernetes/super-admin.conf -s https://{ready}:{port} create clusterrolebinding
       kubeadm:cluster-admins --clusterrole cluster-admin --group kubeadm:cluster-admins

@@ -9,30 +9,16 @@ use std::time::{Duration, Instant};
 use defib_engine::action::RestartableContainer;
 use defib_engine::interface::record::StepOutcome;
 use defib_system::timeout_clock::StallExcludingInstant;
-use serde::Deserialize;
 
 use crate::client::kubernetes::ApiServerClient;
 use crate::client::object_reads::ObjectReader;
 use crate::node_driver::{NodeDriver, NodeOperation, NodeOperationRequest};
-use crate::probing::VIP_LEASE_PATH;
+use crate::probing::{Lease, vip_lease_path};
 
 /// The safety checks of the step are this much older when it starts.
 const TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_STOPS: u8 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Lease {
-    spec: Holder,
-}
-
-#[derive(Debug, Default, Deserialize, PartialEq)]
-#[serde(default, rename_all = "camelCase")]
-struct Holder {
-    holder_identity: String,
-    lease_transitions: u64,
-}
 
 /// # Errors
 /// The outcome of a step that must not start, because the node may still hold the VIP.
@@ -56,7 +42,7 @@ pub(super) async fn run(
         }
         let after = loop {
             let holder = read_holder(&mut reader).await.map_err(|error| failed(&error))?;
-            if !holder.holder_identity.is_empty() && holder != before {
+            if !holder.0.is_empty() && holder != before {
                 break holder;
             }
             if Instant::now() >= deadline {
@@ -64,7 +50,7 @@ pub(super) async fn run(
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        if after.holder_identity != before.holder_identity {
+        if after.0 != before.0 {
             return Ok(());
         }
         (before, send_before) = (after, deadline);
@@ -72,8 +58,8 @@ pub(super) async fn run(
     Err(failed(&"the node keeps taking kube-vip's lease back"))
 }
 
-async fn read_holder(reader: &mut ObjectReader<'_>) -> Result<Holder, defib_transport::ProbeError> {
-    Ok(reader.read::<Lease>(VIP_LEASE_PATH).await?.unwrap_or_default().spec)
+async fn read_holder(reader: &mut ObjectReader<'_>) -> Result<(String, u64), defib_transport::ProbeError> {
+    Ok(reader.read::<Lease>(&vip_lease_path()).await?.unwrap_or_default().into_holder())
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::REQUEST_TIMEOUT;
 use crate::client::kubectl::KubectlClient;
 use crate::client::kubernetes::ApiServerResponse;
+use crate::probing::{Lease, vip_lease_path};
 
 pub(super) const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// kubeadm before 1.20 sets only this label.
@@ -101,8 +102,8 @@ async fn fetch_distribution_objects(client: &KubectlClient, node: Option<SocketA
 }
 
 pub(super) async fn fetch_vip_lease_holder(client: &KubectlClient) -> Option<String> {
-    let response = get(client, None, crate::probing::VIP_LEASE_PATH, StallExcludingInstant::now() + REQUEST_TIMEOUT);
-    Some(parse_json(response.await.ok()?).ok()?["spec"]["holderIdentity"].as_str()?.to_owned())
+    let response = get(client, None, &vip_lease_path(), StallExcludingInstant::now() + REQUEST_TIMEOUT).await.ok()?;
+    Some(serde_json::from_str::<Lease>(&response.body).ok()?.into_holder().0)
 }
 
 /// Returns whether `/readyz` shows that the API server can use etcd.

@@ -17,7 +17,8 @@ use defib_engine::observation::{ControlPlaneObjects, NodeName, ProbeData, ProbeO
 use defib_system::timeout_clock::StallExcludingInstant;
 use tokio::sync::Mutex;
 
-pub(crate) use self::object_poller::VIP_LEASE_PATH;
+pub(crate) use self::api_types::Lease;
+pub(crate) use self::object_poller::vip_lease_path;
 use self::object_poller::{ConfiguredNode, ObjectPoller};
 use super::readiness::Readiness;
 use crate::client::kubernetes::ApiServerClient;

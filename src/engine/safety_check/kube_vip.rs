@@ -10,11 +10,12 @@ use super::{Blocker, SafetyCheck, SafetyCheckContext, UnblockCondition};
 use crate::diagnosis::vip::kube_vip::DENIED_RULE;
 use crate::observation::{NodeProgram, PodContainer, ProbeKind, RequiredProbes};
 use crate::reason::{ReasonMessage, reason};
+use crate::state::vip_manager_history::takeover_time_after_outage;
 
 pub(crate) static KUBE_VIP_RUNNING_CHECK: SafetyCheck = SafetyCheck {
     name: "kube-vip-runs",
-    description: "kube-vip has been running on the node for a minute, and its API server has been ready for 30s and \
-                  does not deny its requests",
+    description: "kube-vip has been running on the node for a minute, and its API server does not deny its \
+                  requests and has been ready for longer than a takeover of the lease takes",
     takes_duration_argument: false,
     required_probes,
     evaluate: evaluate_running,
@@ -31,8 +32,6 @@ pub(crate) static KUBE_VIP_ABSENT_CHECK: SafetyCheck = SafetyCheck {
 const PROBE: ProbeKind = ProbeKind::NodeContainers;
 /// A kube-vip that started more recently either is about to take the VIP, or keeps crashing.
 const MIN_RUN_TIME: Duration = Duration::from_secs(60);
-/// Once its API server is ready, a kube-vip that works waits for a request to time out, and for the lease to expire.
-const TAKEOVER_TIME: Duration = Duration::from_secs(30);
 
 fn required_probes<'a>(ctx: &SafetyCheckContext<'a>) -> RequiredProbes<'a> {
     ctx.probes_on_target(&[PROBE])
@@ -59,7 +58,8 @@ fn evaluate_running(ctx: &SafetyCheckContext<'_>) -> Result<ReasonMessage, Block
     require_container_list(ctx, KUBE_VIP_RUNNING_CHECK.name)?;
     let history = &ctx.view.observations.probe_history;
     let mut starts = history.static_pod_starts_since(node, NodeProgram::KubeVip.name(), ctx.view.now - MIN_RUN_TIME);
-    let settled_at = history.apiserver_readiness_changed_at(node).map_or(ctx.view.now, |at| at + TAKEOVER_TIME);
+    let takeover_time = takeover_time_after_outage(ctx.view.vip_lease());
+    let settled_at = history.apiserver_readiness_changed_at(node).map_or(ctx.view.now, |at| at + takeover_time);
     let (reason, condition) = match ctx.view.is_kube_vip_container_running(node) {
         Some(true) if ctx.view.kube_vip_denial(node).is_some() => (
             reason!("the API server denies the requests of kube-vip on {node}, and a restart would not help", node),

@@ -13,10 +13,11 @@ use crate::time::{MonotonicTime, SignedMonotonicTime};
 
 /// The highest threshold of `vip-flapping`.
 const MAX_LEASE_MOVES: usize = 32;
+const DEFAULT_LEASE_DURATION: Duration = Duration::from_secs(15);
 /// A standby reads the lease at least every 5 s.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(10);
 /// A request to an API server that was not ready takes this long to time out.
-pub(crate) const KUBE_VIP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const KUBE_VIP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// If an API server's own lease is older, no program can write.
 const MAX_APISERVER_LEASE_AGE: Duration = Duration::from_secs(20);
 
@@ -44,6 +45,11 @@ struct KubeVipInstance {
 /// A kube-vip that works takes a lease at most this long after its last renewal, or after its own start.
 pub(crate) fn takeover_time(lease: &VipLease) -> Duration {
     lease.duration.unwrap_or_default() + TAKEOVER_MARGIN
+}
+
+/// Likewise, after its API server has become ready. Without a lease, kube-vip's default duration applies.
+pub(crate) fn takeover_time_after_outage(lease: Option<&VipLease>) -> Duration {
+    lease.map_or(DEFAULT_LEASE_DURATION + TAKEOVER_MARGIN, takeover_time) + KUBE_VIP_REQUEST_TIMEOUT
 }
 
 /// Whether the lease has been free for too long, although the node's API server can write.
@@ -83,7 +89,7 @@ impl VipManagerHistory {
         let Some(lease) = &objects.vip_lease else { return };
         for (node, report) in &objects.kubelets {
             let Some(instance) = self.instances.get_mut(node) else { continue };
-            let was_ready = |since| at.duration_since(since) >= takeover_time(lease) + KUBE_VIP_REQUEST_TIMEOUT;
+            let was_ready = |since| at.duration_since(since) >= takeover_time_after_outage(Some(lease));
             if report.holds_vip_lease {
                 (instance.ignored_lease_of, instance.is_silent) = (None, false);
             } else if is_overdue(lease, report) && history.apiserver_ready_since(node).is_some_and(was_ready) {

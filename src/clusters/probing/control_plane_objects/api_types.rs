@@ -61,7 +61,7 @@ impl ObjectMeta {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     pub(super) metadata: ObjectMeta,
     pub(super) spec: LeaseSpec,
 }
@@ -76,6 +76,11 @@ pub(super) struct LeaseSpec {
 }
 
 impl Lease {
+    /// Returns the holder, which is empty if the lease was released, and how often the holder has changed.
+    pub(crate) fn into_holder(self) -> (String, u64) {
+        (self.spec.holder_identity, self.spec.lease_transitions)
+    }
+
     pub(super) fn duration_unless_released(&self) -> Option<Duration> {
         let seconds = u32::try_from(self.spec.lease_duration_seconds).unwrap_or(u32::MAX);
         (!self.spec.holder_identity.is_empty()).then(|| Duration::from_secs(seconds.into()))

@@ -26,9 +26,12 @@ const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
 const EVENTS_PATH: &str = "/api/v1/namespaces/kube-system/events";
 /// The default name of kube-vip's lease for the control plane VIP.
 const VIP_LEASE_NAME: &str = "plndr-cp-lock";
-pub(crate) const VIP_LEASE_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/plndr-cp-lock";
 /// Most clusters do not have that lease.
 const MISSING_VIP_LEASE_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+pub(crate) fn vip_lease_path() -> String {
+    format!("{KUBE_SYSTEM_LEASES_PATH}/{VIP_LEASE_NAME}")
+}
 
 // With `resourceVersion=0`, the API server responds from its watch cache, without a request to etcd.
 const APISERVER_LEASES_QUERY: &str =

@@ -11,7 +11,7 @@ use crate::observation::{
 };
 use crate::state::denials::RepeatedDenial;
 use crate::state::view::ClusterView;
-use crate::state::vip_manager_history::{KUBE_VIP_REQUEST_TIMEOUT, is_overdue, takeover_time};
+use crate::state::vip_manager_history::{is_overdue, takeover_time, takeover_time_after_outage};
 
 /// A lease that had expired for longer when defib began to watch is left over from an earlier setup.
 const MAX_AGE_OF_LEASE_IN_USE: Duration = Duration::from_secs(3_600);
@@ -151,7 +151,7 @@ impl<'a> ClusterView<'a> {
         self.is_vip_lease_overdue(node)
             && history.static_pod_starts_since(node, NodeProgram::KubeVip.name(), self.now - patience).next().is_none()
             && self.kube_vip_pod(node).and_then(|pod| pod.running_for).is_none_or(|time| time >= patience)
-            && self.has_apiserver_been_ready_for(node, patience + KUBE_VIP_REQUEST_TIMEOUT)
+            && self.has_apiserver_been_ready_for(node, takeover_time_after_outage(Some(lease)))
     }
 
     /// If the node has the VIP on a network interface, returns the other node that has both that and kube-vip's lease.
