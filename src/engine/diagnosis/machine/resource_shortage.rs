@@ -47,8 +47,9 @@ pub(crate) static LIMIT_RULE: DiagnosisRule = DiagnosisRule {
     assessor: Assessor::Node(assess_limits),
 };
 
-/// Only at this share does waiting for a CPU explain other faults. A busy node that still works reaches 93%.
-const STARVED_PERCENT: u128 = 95;
+/// Only at this share does waiting for a CPU explain other faults. A busy node that still works reaches 96% in a short
+/// sample, and one that a quota starves has 99%.
+const STARVED_PERCENT: u128 = 98;
 const OPEN_PERCENT: u128 = 90;
 const CLEAR_PERCENT: u128 = 85;
 /// At this share, allocations fail, so the shortage explains new faults.
