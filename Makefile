@@ -23,7 +23,7 @@ RUN_TESTS := target/debug/defib-test
 .PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
   test-programs test lab-test-setup test-lab faults ci nightly ci-nightly fresh-seeds time-limits msrv dist release macos publish pictures \
   cargo-install-test install-test lab-up lab-down \
-  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other kube-vip backups etcd-versions lab-programs \
+  drill drill-ten drill-lost-caller starved healthy repairs kubeadm kubeadm-repairs kubeadm-other kube-vip backups etcd-versions newest-versions lab-programs \
   kills bench bench-tools simulate fuzz mutants clean
 
 help: ## list the targets
@@ -102,7 +102,7 @@ ci: ## run every check that a change must pass; requires root and Go
 	$(SUDO) env "PATH=$$PATH" .ci/run
 
 # .github/workflows/nightly.yaml lists the same parts.
-PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other kube-vip backups etcd-versions faults bench
+PARTS ?= msrv install-test cargo-install-test kills fresh-seeds diagnose simulate time-limits drill-ten healthy starved repairs kubeadm-repairs kubeadm-other kube-vip backups etcd-versions newest-versions faults bench
 NIGHTLY_SETTINGS_kills := KILLS=100
 NIGHTLY_SETTINGS_simulate := SEEDS=3000
 NIGHTLY_SETTINGS_starved := CHECK_TIME_LIMITS=1 LONG=
@@ -206,7 +206,7 @@ MINUTES ?= 10
 # With LONG= it plays every long case, those on real Talos too.
 LONG ?= defib_cpu_starvation::
 starved: lab-programs ## limit defib to 5% of a CPU on a healthy control plane and check for false findings (MINUTES=10)
-	STARVED_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) --ignored $(addprefix --skip=,kubeadm:: repair_series:: backups:: talos_restore:: etcd_versions::) $(LONG)
+	STARVED_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) --ignored $(addprefix --skip=,kubeadm:: repair_series:: backups:: talos_restore:: talos_library:: etcd_versions::) $(LONG)
 
 healthy: lab-programs ## monitor a healthy cluster with and without Talos and check that there are no findings (MINUTES=10)
 	HEALTHY_MINUTES=$(MINUTES) $(OPTIMIZED_E2E_TESTS) healthy_cluster::
@@ -236,6 +236,17 @@ backups: lab-programs ## test backups with failures and 2 GB, and restores on re
 
 etcd-versions: lab-programs ## test health, quorum loss, NOSPACE and snapshots on etcd 3.5 and 3.7
 	$(OPTIMIZED_E2E_TESTS) --ignored --test-threads 1 etcd_versions::
+
+NEWEST_FAULTS := apiserver-unknown-flag apiserver-missing-etcd-key audit-volume-full containerd-invalid-config \
+  controller-manager-wrong-user encryption-key-missing etcd-damaged-database etcd-no-space etcd-wrong-key \
+  event-storm-fills haproxy-unknown-keyword kubelet-unknown-feature-gate kubelet-wrong-ca leader-short-of-cpu \
+  peer-port-blocked scheduler-binding-deleted scheduler-invalid-flag-value service-account-key-differs vrrp-blocked \
+  webhook-blocks-writes
+newest-versions: export DEFIB_LAB_KUBERNETES := 1.37.2
+newest-versions: lab-programs ## check against Talos 1.15's library, and run a restore and twenty faults on Kubernetes 1.37 with etcd 3.7
+	@deploy/setup.sh kubeadm
+	$(OPTIMIZED_E2E_TESTS) --ignored --test-threads 1 talos_library:: kubeadm::reports_recovery_after_restore
+	@$(MAKE) faults ONLY="$(addprefix kubeadm/,$(NEWEST_FAULTS))"
 
 KILLS ?= 1000
 kills: build-tools ## kill the journal writer and the notifier 1000 times each and check that nothing is lost (KILLS=1000); takes a few minutes

@@ -34,6 +34,7 @@ jobs:
           - kube-vip
           - backups
           - etcd-versions
+          - newest-versions
           - faults
           - bench
     steps:

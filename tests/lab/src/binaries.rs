@@ -21,8 +21,8 @@ use ring::digest::{SHA256, digest};
 pub use self::axe_core::provide_axe_core;
 use self::binary_groups::{
     BinaryGroup, BinarySpec, CONDA_KUBERNETES, CONTROL_PLANE_BINARIES, HELM_BINARIES, KINE_BINARIES,
-    KUBERNETES_AND_ETCD_CLIS, OTHER_ETCD_BINARIES, PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions,
-    TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
+    KUBERNETES_AND_ETCD_CLIS, NEWEST_KUBEADM_BINARIES, NEWEST_TALOS_LIBRARY, OTHER_ETCD_BINARIES,
+    PROXMOX_CLIENT_BINARIES, SCHEDULER_BINARIES, SupportedVersions, TALOS_NODE_BINARIES, TALOSCTL_BINARIES,
 };
 use self::conda::CondaEnvironment;
 pub(crate) use self::debian::provide_debian_archive;
@@ -111,6 +111,11 @@ pub fn provide_talosctl(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabB
     provide_binary_groups(&TALOSCTL_BINARIES, log_progress)
 }
 
+/// Provides a stub node and a validator of patches, built on the library of a Talos that cannot run in the lab.
+pub fn provide_newest_talos_library(log_progress: &dyn Fn(&str)) -> Result<PathBuf, ProvideBinaryError> {
+    Ok(provide_binary_groups(&NEWEST_TALOS_LIBRARY, log_progress)?.remove(0).path)
+}
+
 /// Provides `helm`.
 pub fn provide_helm(log_progress: &dyn Fn(&str)) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     provide_binary_groups(&HELM_BINARIES, log_progress)
@@ -133,12 +138,19 @@ pub fn provide_talos_node_binaries(log_progress: &dyn Fn(&str)) -> Result<Vec<Av
     provide_binary_groups(&TALOS_NODE_BINARIES, log_progress)
 }
 
-/// Provides the binaries of a kubeadm lab. With `kubernetes_version`, those of Kubernetes come from conda-forge.
+/// Provides the binaries of a kubeadm lab. With `kubernetes_version`, those of Kubernetes come from conda-forge,
+/// unless it is the newest version, which the lab builds together with a newer etcd.
 pub fn provide_kubeadm_node_binaries(
     kubernetes_version: Option<&str>,
     log_progress: &dyn Fn(&str),
 ) -> Result<Vec<AvailableLabBinary>, ProvideBinaryError> {
     let mut binaries = Vec::new();
+    if kubernetes_version == Some(NEWEST_KUBEADM_BINARIES[0].version) {
+        let newest = provide_binary_groups(&NEWEST_KUBEADM_BINARIES, log_progress)?;
+        binaries = provide_kubeadm_node_binaries(None, &|_| {})?;
+        replace_binaries(&mut binaries, newest);
+        return Ok(binaries);
+    }
     for group in CONTROL_PLANE_BINARIES.iter().chain(&KUBERNETES_AND_ETCD_CLIS).chain(&SCHEDULER_BINARIES) {
         let Some(version) = kubernetes_version.filter(|_| group.conda_environment.is_some()) else {
             binaries.extend(provide_binary_groups(std::slice::from_ref(group), log_progress)?);
@@ -157,6 +169,12 @@ pub fn provide_kubeadm_node_binaries(
         }));
     }
     Ok(binaries)
+}
+
+/// Adds binaries, instead of any with the same names.
+pub(crate) fn replace_binaries(binaries: &mut Vec<AvailableLabBinary>, others: Vec<AvailableLabBinary>) {
+    binaries.retain(|binary| others.iter().all(|other| other.name != binary.name));
+    binaries.extend(others);
 }
 
 /// Provides the Proxmox VE clients that check the lab's simulation: first `lab-proxmox`, which uses go-proxmox, then
@@ -374,6 +392,7 @@ impl BinaryGroup {
         let mut child = Command::new(go)
             .current_dir(work_dir)
             .env("CGO_ENABLED", "0")
+            .envs(self.go_toolchain.map(|toolchain| ("GOTOOLCHAIN", toolchain)))
             // The compiler is faster if it collects garbage less often, and writes no debug information.
             .env("GOGC", "400")
             .args(["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"])
@@ -426,7 +445,7 @@ pub(crate) fn query_binary_version(binary: &Path) -> Result<String, ProcessError
 }
 
 /// Finds the first `N.N.N` in a text. Returns it with its major and minor numbers.
-fn find_version(text: &str) -> Option<(String, u32, u32)> {
+pub(crate) fn find_version(text: &str) -> Option<(String, u32, u32)> {
     let tokens = text.split(|c: char| c.is_whitespace() || c == ',');
     tokens.map(|token| token.trim_start_matches('v')).find_map(|token| {
         let mut numbers = token.split('.');

@@ -69,7 +69,8 @@ enum LabCommand {
         /// Keep all files in memory so that disk load does not affect the lab (uses about 2 GB more)
         #[arg(long)]
         in_memory: bool,
-        /// Run real Talos nodes with Talos's machined and VIP, without Proxmox (uses about 5 GB)
+        /// Run real Talos nodes with Talos's machined and VIP, without Proxmox (uses about 5 GB; DEFIB_LAB_TALOS=DIR
+        /// names the binaries of another version)
         #[arg(long)]
         talos: bool,
         /// Add two workers and a node controller that marks an unresponsive node NotReady after 10 s
@@ -78,7 +79,7 @@ enum LabCommand {
         /// Run Debian nodes with systemd, keepalived and HAProxy, set up by kubeadm (uses about 5 GB)
         #[arg(long, conflicts_with_all = ["talos", "workers", "back_off_cap"])]
         kubeadm: bool,
-        /// Install this Kubernetes version from conda-forge on the kubeadm nodes, such as 1.29.4
+        /// Kubernetes version of the kubeadm nodes: one from conda-forge, such as 1.29.4, or 1.37.2 with etcd 3.7
         #[arg(long, value_name = "VERSION", requires = "kubeadm", value_parser = parse_version)]
         kubernetes: Option<String>,
         /// Run this kube-vip binary as a static pod on the kubeadm nodes, instead of keepalived and HAProxy

@@ -242,13 +242,15 @@ impl Lab {
         let cni = check_tools_and_find_cni_dir()?;
         let lab = Self::attach_even_if_down()?;
         let mut binaries = binaries::provide_control_plane_binaries(&options.on_progress)?;
-        if let Some(version) = options.etcd_version {
-            binaries.retain(|binary| binary.name != "etcd");
-            binaries.extend(binaries::provide_other_etcd(version, &options.on_progress)?);
+        let other_talos = if options.uses_real_talos { talos::existing_binaries::find()? } else { None };
+        // Every later Talos comes with etcd 3.7.
+        if let Some(version) = options.etcd_version.or(other_talos.as_ref().map(|_| "3.7")) {
+            binaries::replace_binaries(&mut binaries, binaries::provide_other_etcd(version, &options.on_progress)?);
         }
         if options.uses_real_talos {
             binaries.extend(binaries::provide_talosctl(&options.on_progress)?);
             binaries.extend(binaries::provide_talos_node_binaries(&options.on_progress)?);
+            binaries::replace_binaries(&mut binaries, other_talos.unwrap_or_default());
         }
         let lock = lab.lock_and_remove_leftovers()?;
         if options.keeps_files_in_memory {
@@ -260,8 +262,8 @@ impl Lab {
     }
 
     /// Starts a lab of Debian nodes with `kubeadm init` and `kubeadm join`, like [`Lab::up`]. Its files are always in
-    /// memory. `kubernetes_version`, such as `1.29.4`, needs `micromamba`. `kube_vip` is a binary that replaces
-    /// keepalived and HAProxy.
+    /// memory. `kubernetes_version`, such as `1.29.4`, defaults to `DEFIB_LAB_KUBERNETES`. `kube_vip` is a binary that
+    /// replaces keepalived and HAProxy.
     pub fn up_with_kubeadm(
         kubernetes_version: Option<&str>,
         kube_vip: Option<&Path>,
@@ -269,6 +271,8 @@ impl Lab {
     ) -> Result<Self, LabError> {
         check_tools_and_find_cni_dir()?;
         let lab = Self::attach_even_if_down()?;
+        let default_version = std::env::var("DEFIB_LAB_KUBERNETES").ok().filter(|version| !version.is_empty());
+        let kubernetes_version = kubernetes_version.or(default_version.as_deref());
         let mut binaries = binaries::provide_kubeadm_node_binaries(kubernetes_version, &progress)?;
         binaries.extend(kube_vip.map(kubeadm::kube_vip::binary_at).transpose()?);
         let debian_archive = binaries::provide_debian_archive(&progress)?;

@@ -40,7 +40,8 @@ mod workers;
 pub use binaries::{
     AvailableLabBinary, ProvideBinaryError, provide_axe_core, provide_control_plane_binaries, provide_helm,
     provide_kine, provide_kubeadm_node_binaries, provide_kubernetes_and_etcd_clis, provide_mcp_client,
-    provide_proxmox_clients, provide_seaweedfs, provide_talos_node_binaries, provide_talosctl,
+    provide_newest_talos_library, provide_proxmox_clients, provide_seaweedfs, provide_talos_node_binaries,
+    provide_talosctl,
 };
 pub use cpu_quota::ProcessCpuQuota;
 pub use etcd_rejoin::{EtcdJoinError, rejoin_as_learner};

@@ -11,6 +11,7 @@
 //! machined.
 
 pub(crate) mod cpu_times;
+pub(crate) mod existing_binaries;
 pub(crate) mod image_registry;
 mod machine_config;
 pub(crate) mod node_init;
@@ -53,6 +54,10 @@ pub enum TalosLabError {
     Namespace(#[from] NamespaceError),
     #[error(transparent)]
     Images(#[from] ImageRegistryError),
+    #[error("cannot find {}", path.display())]
+    MissingFile { path: PathBuf, source: std::io::Error },
+    #[error("{} is executable, and outside a node it would reboot this machine; remove that permission", .0.display())]
+    ExecutableMachined(PathBuf),
     /// Talos did not accept the bootstrap request.
     #[error("cannot bootstrap etcd on cp1: {message}; see {}", log.display())]
     Bootstrap {

@@ -13,6 +13,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+
+	"github.com/cosi-project/runtime/pkg/state"
+	"github.com/cosi-project/runtime/pkg/state/impl/inmem"
+	"github.com/cosi-project/runtime/pkg/state/impl/namespaced"
 )
 
 func main() {
@@ -46,4 +50,9 @@ func decodeStdin(target any) error {
 	}
 
 	return nil
+}
+
+// newState is not in node.go, because that file is also built with a later version of this library.
+func newState() state.State {
+	return state.WrapCore(namespaced.NewState(inmem.Build))
 }

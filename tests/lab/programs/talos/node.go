@@ -16,8 +16,6 @@ import (
 	"github.com/cosi-project/runtime/pkg/resource"
 	"github.com/cosi-project/runtime/pkg/safe"
 	"github.com/cosi-project/runtime/pkg/state"
-	"github.com/cosi-project/runtime/pkg/state/impl/inmem"
-	"github.com/cosi-project/runtime/pkg/state/impl/namespaced"
 	"github.com/cosi-project/runtime/pkg/state/protobuf/server"
 	"github.com/siderolabs/talos/pkg/machinery/api/machine"
 	timeapi "github.com/siderolabs/talos/pkg/machinery/api/time"
@@ -59,7 +57,7 @@ func serveStubNode() error {
 		return err
 	}
 
-	resources := state.WrapCore(namespaced.NewState(inmem.Build))
+	resources := newState()
 	if err := node.createResources(resources); err != nil {
 		return err
 	}

@@ -14,6 +14,8 @@ pub(super) struct BinaryGroup {
     /// The name and content of each source file of the lab's own binary. Empty if the modules provide complete
     /// binaries.
     pub(super) lab_go_source_files: &'static [(&'static str, &'static str)],
+    /// The Go release that builds it, if the installed one may be too old. Go fetches it as a module.
+    pub(super) go_toolchain: Option<&'static str>,
     pub(super) ldflags: &'static str,
     /// Comma-separated build tags.
     pub(super) build_tags: &'static str,
@@ -54,6 +56,7 @@ const GROUP_DEFAULTS: BinaryGroup = BinaryGroup {
     go_sum: "",
     binaries: &[],
     lab_go_source_files: &[],
+    go_toolchain: None,
     ldflags: "-s -w",
     build_tags: "",
     go_module_files_to_copy: &[],
@@ -143,6 +146,59 @@ pub(super) const OTHER_ETCD_BINARIES: [BinaryGroup; 2] = [
         ..GROUP_DEFAULTS
     },
 ];
+
+/// Replace those of the same names in a kubeadm lab of the first one's version, which conda-forge does not have.
+pub(super) const NEWEST_KUBEADM_BINARIES: [BinaryGroup; 2] = [
+    BinaryGroup {
+        name: "Kubernetes",
+        version: "1.37.2",
+        typical_build_duration: "six minutes",
+        go_mod: include_str!("../../programs/kubernetes-1.37/go.mod"),
+        go_sum: include_str!("../../programs/kubernetes-1.37/go.sum"),
+        ldflags: "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.2 \
+            -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=37",
+        binaries: &[
+            BinarySpec::new("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
+            BinarySpec::new("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
+            BinarySpec::new("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler"),
+            BinarySpec::new("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
+            BinarySpec::new("kubeadm", "k8s.io/kubernetes/cmd/kubeadm"),
+            BinarySpec::new("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
+        ],
+        ..GROUP_DEFAULTS
+    },
+    BinaryGroup {
+        name: "etcd and its clients",
+        version: "3.7.4",
+        typical_build_duration: "a minute",
+        go_mod: include_str!("../../programs/etcd-3.7/go.mod"),
+        go_sum: include_str!("../../programs/etcd-3.7/go.sum"),
+        binaries: &[
+            BinarySpec::new("etcd", "go.etcd.io/etcd/server/v3"),
+            BinarySpec::new("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
+            BinarySpec::new("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+        ],
+        ..GROUP_DEFAULTS
+    },
+];
+
+pub(super) const NEWEST_TALOS_LIBRARY: [BinaryGroup; 1] = [BinaryGroup {
+    name: "Talos's machinery",
+    version: "1.15.0",
+    typical_build_duration: "two minutes",
+    go_mod: include_str!("../../programs/talos-1.15/go.mod"),
+    go_sum: include_str!("../../programs/talos-1.15/go.sum"),
+    lab_go_source_files: &[
+        ("main.go", include_str!("../../programs/talos-1.15/main.go")),
+        ("resources.go", include_str!("../../programs/talos-1.15/resources.go")),
+        ("serve.go", include_str!("../../programs/talos-1.15/serve.go")),
+        ("node.go", include_str!("../../programs/talos/node.go")),
+        ("services.go", include_str!("../../programs/talos/services.go")),
+    ],
+    go_toolchain: Some("go1.27.3"),
+    binaries: &[BinarySpec::new("lab-talos-1.15", ".")],
+    ..GROUP_DEFAULTS
+}];
 
 /// Without cgo, kine uses a translation of SQLite to Go.
 pub(super) const KINE_BINARIES: [BinaryGroup; 1] = [BinaryGroup {

@@ -6,6 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use super::KubeadmLabError;
+use crate::binaries::{find_version, query_binary_version};
 use crate::layout::{API_SERVER_PORT, HAPROXY_PORT, LabLayout, LabNode, NETWORK_DEVICE, VIP};
 use crate::system::container_root::{ContainerRootError, create_dir, write_file};
 use crate::system::mount::mount_tmpfs;
@@ -58,7 +59,7 @@ WantedBy=multi-user.target
 ";
 
 /// The files that are the same on every node.
-const COMMON_FILES: [(&str, &str); 7] = [
+const COMMON_FILES: [(&str, &str); 6] = [
     (SWAPS_FILE, "Filename\tType\tSize\tUsed\tPriority\n"),
     ("etc/cni/net.d/10-lab.conflist", r#"{"cniVersion":"0.4.0","name":"lab","plugins":[{"type":"loopback"}]}"#),
     ("etc/crictl.yaml", "runtime-endpoint: unix:///run/containerd/containerd.sock\n"),
@@ -67,7 +68,6 @@ const COMMON_FILES: [(&str, &str); 7] = [
     // The default key exchange takes a quarter of a second of CPU time, and all nodes and defib share the host's cores.
     ("etc/ssh/sshd_config.d/key-exchange.conf", "KexAlgorithms curve25519-sha256\n"),
     ("etc/systemd/system/ssh.service.d/keys.conf", "[Service]\nExecStartPre=\nExecStartPre=/usr/bin/ssh-keygen -A\n"),
-    ("usr/lib/systemd/system/kubelet.service", KUBELET_UNIT),
 ];
 
 /// Creates a node's disks in memory and installs everything on them.
@@ -94,6 +94,7 @@ pub(super) fn install_node(
         ("etc/hosts", format!("127.0.0.1 localhost\n{hosts}")),
         ("etc/keepalived/keepalived.conf", keepalived_config(node)),
         ("etc/machine-id", format!("{}\n", random_uuid()?.replace('-', ""))),
+        ("usr/lib/systemd/system/kubelet.service", kubelet_unit(layout)?),
     ];
     for (path, text) in node_files.iter().map(|(path, text)| (*path, text.as_str())).chain(COMMON_FILES) {
         // Debian may have a symlink here, whose target would be resolved on the host.
@@ -109,6 +110,13 @@ pub(super) fn install_node(
         symlink(target, &path).map_err(|source| ContainerRootError::File { path, source })?;
     }
     Ok(())
+}
+
+/// From 1.35, the kubelet runs on cgroup v1 only with a flag that the oldest versions lack.
+fn kubelet_unit(layout: &LabLayout) -> Result<String, KubeadmLabError> {
+    let version = find_version(&query_binary_version(&layout.binary_symlink("kube-apiserver"))?);
+    let flag = if version.is_some_and(|(_, _, minor)| minor >= 35) { "--fail-cgroupv1=false " } else { "" };
+    Ok(KUBELET_UNIT.replace("$KUBELET_KUBEADM_ARGS", &format!("{flag}$KUBELET_KUBEADM_ARGS")))
 }
 
 pub(super) fn random_uuid() -> Result<String, ContainerRootError> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::TalosLabError;
+use super::existing_binaries::KUBELET_TOOLS;
 use crate::binaries::query_binary_version;
 use crate::exec::detached_exec_command;
 use crate::lab::Lab;
@@ -75,11 +76,12 @@ pub fn serve_talos_image_registry() -> Result<(), ImageRegistryError> {
     let layout = LabLayout::default();
     let mut content = RegistryContent::new();
     let mut images = Vec::new();
+    let kubelet_tools = Vec::from_iter(KUBELET_TOOLS.into_iter().filter(|tool| layout.binary_symlink(tool).exists()));
     for name in BINARIES {
         images.push((
             name,
             format!("v{}", query_binary_version(&layout.binary_symlink(name))?),
-            build_image(&layout, name, &[])?,
+            build_image(&layout, name, if name == "kubelet" { &kubelet_tools } else { &[] })?,
         ));
     }
     for tag in PAUSE_TAGS {
@@ -105,14 +107,18 @@ pub fn serve_talos_image_registry() -> Result<(), ImageRegistryError> {
     Ok(())
 }
 
-/// Builds the image of one of the lab's binaries. `tools` are further binaries of the lab, which must be static.
+/// Builds the image of one of the lab's binaries. `tools` are further binaries of the lab.
 pub(crate) fn build_image(layout: &LabLayout, name: &str, tools: &[&str]) -> Result<OciImage, ImageRegistryError> {
     let read = |path: &Path| {
         std::fs::read(path).map_err(|source| ImageRegistryError::ReadBinary { path: path.into(), source })
     };
     let binary = layout.binary_symlink(name);
     let mut libraries = Vec::new();
-    for library in loader_and_libraries(&binary)? {
+    let mut needed = loader_and_libraries(&binary)?;
+    for tool in tools {
+        needed.extend(loader_and_libraries(&layout.binary_symlink(tool))?);
+    }
+    for library in needed {
         libraries.push((library.to_string_lossy().trim_start_matches('/').to_owned(), read(&library)?));
     }
     for tool in tools {

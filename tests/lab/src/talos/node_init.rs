@@ -93,7 +93,7 @@ fn assemble_root(
         create_dir(&persistent)?;
         root.bind_mount(&persistent, target)?;
     }
-    write_file(&root.path_of("etc/cni/net.d/10-lab.conflist"), LOOPBACK_CNI_CONFIG)?;
+    write_file(&root.path_of("opt/cni/net.d/10-lab.conflist"), LOOPBACK_CNI_CONFIG)?;
     let plugin_dir = root.path_of("opt/cni/bin");
     create_dir(&plugin_dir)?;
     copy_file(&layout.binary_symlink("cni-loopback"), &plugin_dir.join("loopback"))?;

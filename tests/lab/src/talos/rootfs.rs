@@ -122,6 +122,9 @@ pub(super) fn build_rootfs(layout: &LabLayout, binaries: &[AvailableLabBinary]) 
     }
     // This file tells Talos that it is in a container.
     create_entry(&root, "usr/etc/in-container", |path| std::fs::write(path, "true\n"))?;
+    // From 1.14, Talos hides `/etc/cni` behind an empty file system at each boot.
+    let cni_settings = "[plugins.\"io.containerd.cri.v1.runtime\".cni]\nconf_dir = \"/opt/cni/net.d\"\n";
+    create_entry(&root, "etc/cri/conf.d/10-lab.part", |path| std::fs::write(path, cni_settings))?;
     let machined_dir = binary_path("machined").parent().map(Path::to_owned).unwrap_or_default();
     for (name, relative) in TALOS_FILES {
         create_entry(&root, relative, |path| std::fs::copy(machined_dir.join(name), path).map(drop))?;
