@@ -13,9 +13,8 @@
 #
 # Kubernetes 1.35 and later can cap the backoff without defib. Set
 # `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet
-# configuration. On Talos 1.13 and earlier, set it under
-# `machine.kubelet.extraConfig`. On Talos 1.14 and later, set it under `config`
-# in the `KubeletConfig` document.
+# configuration. On Talos, set it under `machine.kubelet.extraConfig`, or under
+# `config` in the `KubeletConfig` document, if there is one.
 #
 # Why it is safe: on Talos and kubeadm, no etcd member is affected. On k3s and
 # RKE2, the restart can also stop etcd, so the playbook only runs if the other

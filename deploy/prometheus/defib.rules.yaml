@@ -338,7 +338,7 @@ groups:
           description: |-
             List the processes that use the most memory: `talosctl -n ADDRESS processes --sort rss`. If a process's memory usage keeps growing, adding memory only delays the problem.
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed its limit. On Talos 1.14+, patch `KubeAPIServerConfig`.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed its limit. If Talos rejects that, the node has the newer document: `talosctl -n ADDRESS patch mc -p '{apiVersion: v1alpha1, kind: KubeAPIServerConfig, resources: {requests: {memory: SIZE}}}'`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -696,7 +696,7 @@ groups:
           description: |-
             On Talos:
             Make sure that the nodes can reach each other on port 2380 at the addresses in the member list. Bring up the network or VPN for those addresses, or add the previous IP address back to each node. Do not restore from a snapshot; no data was lost.
-            After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' current subnet, one node at a time.
+            After etcd recovers, set `cluster.etcd.advertisedSubnets` (or `advertisedSubnets` in the `EtcdMemberConfig` document, if there is one) to the nodes' current subnet, one node at a time.
             On kubeadm:
             Make sure that the nodes can reach each other on port 2380 at the addresses in the member list. Bring up the network or VPN for those addresses, or add the previous IP address back to each node. Do not restore from a snapshot; no data was lost.
             After etcd recovers, change the peer URLs to the current node addresses, one node at a time.
@@ -714,7 +714,7 @@ groups:
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Start etcd on the new member's node. If etcd has quorum, you can remove the member instead: `etcdctl member remove ID`.
-            This restarts etcd on the original member. If this was a single-member cluster, restart the original member with `--force-new-cluster`, then remove the flag. No data is lost because the new member has none.
+            A restore restarts etcd on the working member. If quorum is lost, restore etcd from the working member. No data is lost because the new member has none.
           runbook_url: http://127.0.0.1:9870/findings#etcd-voter-never-started
 
       - alert: ControlPlaneEtcdDataLost
@@ -794,7 +794,7 @@ groups:
           description: |-
             On Talos:
             Reclaim space: `defib recover --playbook reclaim-space`. This takes a snapshot and compacts old revisions without deleting any objects. The command always asks for confirmation. Or repair it manually.
-            Defragment etcd on each node in turn: `talosctl -n ADDRESS etcd defrag`. Then clear the alarm: `talosctl -n ADDRESS etcd alarm disarm`. If defragmenting frees too little space, raise `quota-backend-bytes` under `cluster.etcd.extraArgs`.
+            Defragment etcd on each node in turn: `talosctl -n ADDRESS etcd defrag`. Then clear the alarm: `talosctl -n ADDRESS etcd alarm disarm`. If defragmenting frees too little space, raise `quota-backend-bytes` under `cluster.etcd.extraArgs` (or `extraArgs` in the `EtcdMemberConfig` document, if there is one).
             Check the object count per resource: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for large numbers of Events, Helm release Secrets or custom resources.
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
@@ -810,7 +810,7 @@ groups:
             On Talos:
             Compare DB SIZE with IN USE on NODE: `talosctl -n ADDRESS etcd status`.
             If IN USE is much smaller than DB SIZE, defragment etcd on NODE: `talosctl -n ADDRESS etcd defrag`.
-            If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` (under `cluster.etcd.extraArgs` in Talos).
+            If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` under `cluster.etcd.extraArgs` (or `extraArgs` in the `EtcdMemberConfig` document, if there is one).
             On kubeadm:
             On a control plane node, as root, define an etcdctl shell function: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$' --label io.kubernetes.pod.namespace=kube-system) etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
             Defragment etcd on NODE: `etcdctl defrag --command-timeout 120s`.
@@ -832,7 +832,7 @@ groups:
           summary: '{{ $labels.cluster }}: the etcd certificates have expired'
           description: |-
             On Talos:
-            If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos machine configuration).
+            If the etcd CA has expired, do not reboot any node. First replace it in the machine configuration, under `cluster.etcd.ca` (or `issuingCA` in the `EtcdCAConfig` document, if there is one).
             If only the member certificates have expired, reboot one node at a time: `talosctl -n ADDRESS reboot`.
             Do not restore from a snapshot; no data was lost.
             On kubeadm:
@@ -847,7 +847,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} rejects the local etcd certificate'
           description: |-
             On Talos:
-            Make sure that `cluster.etcd.ca` in NODE's machine configuration matches the other nodes.
+            Make sure that `cluster.etcd.ca` (or `issuingCA` in the `EtcdCAConfig` document, if there is one) in NODE's machine configuration matches the other nodes.
             Reboot NODE so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
             On kubeadm:
             If the certificate is signed by an unknown CA, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a healthy node to NODE.
@@ -884,8 +884,8 @@ groups:
           description: |-
             On Talos:
             Give NODE more memory. On the Proxmox host, run `qm set VMID --memory MIB`, then `qm reboot VMID`. Resize one node at a time, failed nodes first, and wait until `defib check` shows `✓ ok`.
-            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed its limit. On Talos 1.14+, patch `KubeAPIServerConfig`.
-            If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If you use `KubeAPIServerConfig` (Talos 1.14+), set the limit there instead.
+            Raise the API server's memory request on NODE (this restarts the pod): `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Do not exceed its limit. If Talos rejects that, the node has the newer document: `talosctl -n ADDRESS patch mc -p '{apiVersion: v1alpha1, kind: KubeAPIServerConfig, resources: {requests: {memory: SIZE}}}'`.
+            If the API server on NODE hit its memory limit, raise the limit: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. If Talos rejects that, the node has the newer document: `talosctl -n ADDRESS patch mc -p '{apiVersion: v1alpha1, kind: KubeAPIServerConfig, resources: {limits: {memory: SIZE}}}'`.
             On kubeadm:
             Give NODE more memory. Resize one node at a time, failed nodes first.
             Check whether the API server reached its own memory limit: `kubectl -n kube-system describe pod kube-apiserver-NODE`.
@@ -1010,7 +1010,7 @@ groups:
           summary: '{{ $labels.cluster }}: the service account keys on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} do not match'
           description: |-
             On Talos:
-            In the machine configuration of NODE, set `cluster.serviceAccount.key` to the key that signed the tokens in use. Keep a copy of the current key.
+            In the machine configuration of NODE, set `cluster.serviceAccount.key` (or `issuer.privateKey` in the `KubeServiceAccountConfig` document, if there is one) to the key that signed the tokens in use. Keep a copy of the current key.
             On kubeadm:
             Back up the service account key pair on NODE, and replace it with the pair that signed the tokens in use. To rotate it, first add the new public key on every node.
             Then restart the API server on NODE, which reads the keys only when it starts.
@@ -1030,7 +1030,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot decrypt stored objects'
           description: |-
             On Talos:
-            In the machine configuration of NODE, set `secretboxEncryptionSecret` to the key that encrypted the data. Keep a copy of the current key, and do not delete the encrypted data.
+            In the machine configuration of NODE, put the key that encrypted the data in `cluster.secretboxEncryptionSecret` (or `config` in the `KubeEtcdEncryptionConfig` document, if there is one). Keep a copy of the current key, and do not delete the encrypted data.
             On kubeadm:
             Add the missing key to the encryption configuration on NODE, from a node that has it, or repair its KMS plugin. Remove no key, and do not delete the encrypted data.
             Then restart the API server on NODE, which reads the keys only when it starts.
@@ -1108,7 +1108,7 @@ groups:
           description: |-
             On Talos:
             If only the API server certificates have expired, reboot one node at a time so that Talos issues new certificates: `talosctl -n ADDRESS reboot`.
-            If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the `KubeAPIServerCAConfig` document in Talos 1.14 and later). `talosctl rotate-ca` does not work with an expired CA.
+            If the Kubernetes CA has expired, replace it manually in the machine configuration, under `cluster.ca` (or `issuingCA` in the `KubeAPIServerCAConfig` document, if there is one). `talosctl rotate-ca` does not work with an expired CA.
             On kubeadm:
             On a control plane node, check which certificates have expired: `kubeadm certs check-expiration`.
             If the CAs are still valid, run `kubeadm certs renew all` on every control plane node.

@@ -6,6 +6,7 @@ use defib_engine::incident::etcd_restore_plan::QuorumOutlook;
 use defib_engine::interface::settings::VipProvider;
 use defib_engine::observation::{NodeProgram, PodStartFailureKind, ServiceState};
 use defib_engine::platform::Platform;
+use defib_engine::version_traits::VersionTrait;
 
 use crate::StepContext;
 
@@ -103,6 +104,10 @@ pub(crate) const KEYWORDS: &[(&str, Condition)] = &[
     ("talos-vip", Condition::InCluster(&[Observed::VipManagedBy(VipProvider::Talos)])),
     ("kube-vip", Condition::InCluster(&[Observed::VipManagedBy(VipProvider::KubeVip)])),
     ("keepalived", Condition::InCluster(&[Observed::VipManagedBy(VipProvider::Keepalived)])),
+    ("talos-without-documents", Condition::InCluster(&[Observed::Version(VersionTrait::KubernetesDocuments, false)])),
+    ("talos-restarts-etcd", Condition::InCluster(&[Observed::Version(VersionTrait::RestartsEtcd, true)])),
+    ("talos-etcd-membership", Condition::InCluster(&[Observed::Version(VersionTrait::EtcdMembershipStatus, true)])),
+    ("safe-force-new-cluster", Condition::InCluster(&[Observed::Version(VersionTrait::SafeForceNewCluster, true)])),
     ("kube-vip-failing", Condition::InCluster(&[Observed::KubeVipFailing])),
     ("no-vip-holder", Condition::InCluster(&[Observed::NoVipHolder])),
     ("vip-holder-ready", Condition::InCluster(&[Observed::VipHolderReady])),

@@ -14,6 +14,7 @@ mod parse;
 mod placeholders;
 mod select;
 mod step;
+mod talos_settings;
 #[cfg(test)]
 mod tests;
 
@@ -24,3 +25,4 @@ pub use messages::classify_log_message;
 pub use placeholders::TemplateVars;
 pub use select::{RestoreStep, StepContext, all_step_texts, all_steps_of_rule, restore_steps, steps_of_rule};
 pub use step::{Step, render_steps};
+pub use talos_settings::{MOVED_TALOS_SETTINGS, MovedTalosSetting};

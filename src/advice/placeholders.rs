@@ -7,8 +7,9 @@ use defib_engine::diagnosis::placeholders::{self, Placeholder, PlaceholderValues
 use defib_engine::observation::DefibLocation;
 use defib_engine::platform::Platform;
 use defib_engine::time::HumanDuration;
+use defib_engine::version_traits::VersionTrait::CriNamespace;
 
-use crate::CommandScope;
+use crate::{CommandScope, talos_settings};
 
 /// Values for the placeholders. An unknown value is rendered as an uppercase word to fill in.
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,7 +115,10 @@ impl TemplateVars<'_> {
         let is_ipv6 = self.node_address.or(self.responding_node_address).is_some_and(|address| address.contains(':'));
         let in_minutes = |age: Duration| HumanDuration(Duration::from_secs(age.as_secs().div_ceil(60).max(1) * 60));
         let backup_age = self.backup_age.map(|age| in_minutes(age).to_string());
+        // Every talosctl accepts `-k`, so that is the choice for an unknown version.
+        let has_cri = self.observed_node_conditions.contains(&ObservedNodeCondition::Version(CriNamespace, true));
         let placeholders = [
+            ("{cri}", TemplateValue::Name(Some(if has_cri { "--namespace cri" } else { "-k" })), ""),
             ("{backup-age}", TemplateValue::Name(backup_age.as_deref()), "AGE"),
             ("{ping-size}", TemplateValue::Number(Some(if is_ipv6 { IPV6_PING_BYTES } else { IPV4_PING_BYTES })), ""),
             ("{node}", TemplateValue::Name(self.node), "NODE"),
@@ -160,7 +164,8 @@ impl TemplateVars<'_> {
             Some(_) => ": `$ qm reset {vm}` on {own-host}",
             None => " (use its power switch, hypervisor or BMC)",
         };
-        self.resolve_peer_text(template).replace("{how-to-reset}", how_to_reset)
+        let text = self.resolve_peer_text(template).replace("{how-to-reset}", how_to_reset);
+        talos_settings::name_settings(text, self.observed_node_conditions)
     }
 
     /// Keeps or removes the text between double brackets. If that began a sentence, the rest of the sentence does.

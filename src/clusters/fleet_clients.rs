@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_config::{ClusterConfig, NodeConfig, VipConfig};
 use defib_engine::observation::{ProbeKind, ProbeTarget};
+use defib_engine::version_traits::TALOS_ETCD_HTTP_PORT;
 use defib_transport::credential_cache::CredentialCache;
 use defib_transport::tls::PemCredentialLoader;
 use tokio::sync::mpsc;
@@ -236,7 +237,11 @@ impl ClusterClients {
             etcd_member: self.etcd_credential.as_ref().filter(|_| runs_etcd).map(member),
             etcd_metrics: cluster.etcd_metrics.filter(|_| runs_etcd).map(|metrics| {
                 let credential = if metrics.uses_tls { self.etcd_credential.clone() } else { None };
-                Arc::new(EtcdMetricsClient::new(address_at(metrics.port), credential))
+                if !metrics.uses_tls || ![cluster.ports.etcd, TALOS_ETCD_HTTP_PORT].contains(&metrics.port) {
+                    return Arc::new(EtcdMetricsClient::new(address_at(metrics.port), credential));
+                }
+                let client = EtcdMetricsClient::new(address_at(cluster.ports.etcd), credential);
+                Arc::new(client.with_http_port(TALOS_ETCD_HTTP_PORT, metrics.port == TALOS_ETCD_HTTP_PORT))
             }),
             node_driver: talos.clone().map(|talos| talos as Arc<dyn NodeDriver>).or(ssh_driver),
             talos,

@@ -351,8 +351,8 @@ pub(super) const CLUSTER_KEYS: &[ConfigKeySpec] = &[
     optional(
         "etcd-metrics",
         Regex("^(off|https?://:[0-9]+/?)$"),
-        "the etcd metrics endpoint on each node, such as `https://:2379`, `https://:2383` (Talos 1.14 and later), \
-         `http://:2381` or `off`. Default: `https` on the etcd port if `etcd` is set",
+        "the etcd metrics endpoint on each node, such as `https://:2379`, `http://:2381` or `off`. Default: \
+         `https` on the etcd port if `etcd` is set. defib follows the metrics to port 2383 on Talos 1.14 and later",
     ),
     optional("talos", Map(TALOS_CREDENTIAL_KEYS), "the credential for the Talos API. Repairs require `talos` or `ssh`"),
     optional("ssh", Map(SSH_KEYS), "access to kubeadm, k3s and RKE2 nodes, written by `defib node install`"),

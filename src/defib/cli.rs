@@ -298,6 +298,10 @@ fn dispatch(cli: CliArgs) -> CliExit {
     match command {
         None => help::print_getting_started(file, uses_kubeconfig(&KubeconfigArgs::default())),
         Some(CliCommand::Check(args)) if uses_kubeconfig(&args.kubeconfig_args) => check::main_with_kubeconfig(&args),
+        Some(CliCommand::Check(args)) if !has_config => match init::default_talosconfig() {
+            Some(talosconfig) => check::main_with_talosconfig(&args, talosconfig).unwrap_or_else(|exit| exit),
+            None => dispatch_with_config_file(CliCommand::Check(args), file),
+        },
         Some(CliCommand::Audit(args)) if uses_kubeconfig(&args.kubeconfig_args) => audit::main_with_kubeconfig(&args),
         Some(CliCommand::Top(args)) if uses_kubeconfig(&args.kubeconfig_args) => top::main_with_kubeconfig(&args),
         Some(CliCommand::Bundle(args)) if uses_kubeconfig(&args.kubeconfig_args) => bundle::main_with_kubeconfig(&args),
@@ -429,6 +433,7 @@ fn report_config_problems(file: &Path, problems: &YamlErrors) -> CliExit {
         print_error("To create defib.yaml, see `defib init --help`.");
         print_error("`defib check`, `defib audit` and `defib top` also work with only a kubeconfig.");
         print_error("They read it from --kubeconfig, KUBECONFIG or ~/.kube/config.");
+        print_error("`defib check` also works with only a talosconfig, from TALOSCONFIG or ~/.talos/config.");
         print_error(&format!("If defib.yaml is elsewhere, pass --config FILE or set {CONFIG_ENV_VAR}."));
         print_error("If defib runs on another host, run this command there.");
     } else {

@@ -329,6 +329,7 @@ fn error_file(error: &CredentialError) -> Option<PathBuf> {
             | TlsCredentialError::MissingPemBlock { file, .. }
             | TlsCredentialError::UnparsableCertificate(file)
             | TlsCredentialError::EncryptedKey(file)
+            | TlsCredentialError::PostQuantumKey(file)
             | TlsCredentialError::UnsupportedKey { file, .. }
             | TlsCredentialError::Expired { file, .. }
             | TlsCredentialError::NotYetValid { file, .. }

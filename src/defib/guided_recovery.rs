@@ -75,6 +75,8 @@ impl RecoveryError {
 pub(crate) enum VerificationFailure {
     #[error("etcd on {0} is not serving")]
     NotServing(String),
+    #[error("etcd on {node} is not running; Talos reports: {report}")]
+    NotStarted { node: String, report: String },
     #[error("{0} is not in the etcd member list")]
     NotListed(String),
     #[error("the restored database has {actual} keys instead of {expected}")]

@@ -55,3 +55,4 @@ pub mod state;
 mod testing;
 pub mod time;
 pub mod verdict;
+pub mod version_traits;

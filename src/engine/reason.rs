@@ -31,6 +31,8 @@ fn join_with<T: fmt::Display>(items: &[T], conjunction: &str) -> String {
 pub enum UnknownVerdictReason {
     /// No source is configured for this probe.
     NotConfigured(ProbeKind),
+    /// The probe works, but the cluster is set up without the data, or withholds it.
+    NotProvided(ProbeKind, ReasonMessage),
     /// The probe is configured, but has no result yet.
     NoResultYet(ProbeKind),
     /// The newest result is older than the probe's `max_age`.
@@ -69,7 +71,7 @@ impl UnknownVerdictReason {
     /// Returns the probe for which no source is configured. The state stays unknown until an operator configures one.
     pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
-            UnknownVerdictReason::NotConfigured(probe) => Some(*probe),
+            UnknownVerdictReason::NotConfigured(probe) | UnknownVerdictReason::NotProvided(probe, _) => Some(*probe),
             UnknownVerdictReason::DefibSideFailure {
                 probe,
                 cause: UnknownStateCause::UnsupportedStorageFormat(_) | UnknownStateCause::OutdatedAccess(_),
@@ -128,7 +130,9 @@ impl fmt::Display for UnknownVerdictReason {
                 }
                 _ => write!(f, "on {node}, {cause}"),
             },
-            UnknownVerdictReason::MissingData(_, reason) | UnknownVerdictReason::Inconclusive(reason) => reason.fmt(f),
+            UnknownVerdictReason::NotProvided(_, reason)
+            | UnknownVerdictReason::MissingData(_, reason)
+            | UnknownVerdictReason::Inconclusive(reason) => reason.fmt(f),
         }
     }
 }

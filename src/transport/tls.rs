@@ -101,6 +101,10 @@ pub enum TlsCredentialError {
         /// The key type, with its indefinite article.
         key_type: String,
     },
+    /// A new certificate would not help, because it has the key type of its CA.
+    #[error("{} contains an ML-DSA key, which defib's TLS library does not support; on Talos, rotate the CA with \
+             --with-pqc=false (see `talosctl rotate-ca --help`)", .0.display())]
+    PostQuantumKey(PathBuf),
     /// The key does not match the certificate.
     #[error("the key in {} does not match the certificate in {}", .key_file.display(), .certificate.display())]
     KeyMismatch {
@@ -280,6 +284,7 @@ fn build_certified_key(
         }
         KeyPairError::Encrypted => TlsCredentialError::EncryptedKey(key),
         KeyPairError::Unsupported(key_type) => TlsCredentialError::UnsupportedKey { file: key, key_type },
+        KeyPairError::PostQuantum => TlsCredentialError::PostQuantumKey(key),
         KeyPairError::Mismatch => TlsCredentialError::KeyMismatch { certificate, key_file: key },
     })
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use cluster::FaultCluster;
-use defib_faults::{Fault, LabKind, Library, Outcome, ResultTable};
+use defib_faults::{Fault, LabKind, Library, Outcome};
 use defib_harness::exit_codes::EXIT_USAGE;
 use defib_lab::Lab;
 use defib_lab::layout::LAB_NAME_VAR;
@@ -52,7 +52,8 @@ pub(crate) fn play_selected() {
     };
     let workers = Vec::from_iter((1..=jobs).map(spawn_worker));
     let exits = Vec::from_iter(workers.into_iter().map(|mut worker| worker.wait().unwrap()));
-    let table = read_table(&library, &faults);
+    let outcomes = read_outcomes(&faults);
+    let table = library.table(&outcomes);
     println!("\n{table}The screens, reports and recordings are in {}.", results_root().display());
     let has_passed = table.has_passed() && exits.iter().all(ExitStatus::success);
     for fault in not_run {
@@ -78,7 +79,8 @@ pub(crate) fn play_on_running_kubeadm_lab(lab: &Lab, home: &Path, filter: &str) 
             println!("{}", std::fs::read_to_string(results_dir(fault).join(player::TRANSCRIPT_FILE)).unwrap());
         }
     }
-    let table = read_table(&library, &faults);
+    let outcomes = read_outcomes(&faults);
+    let table = library.table(&outcomes);
     println!("{table}");
     assert!(table.has_passed(), "the transcripts are above\n{table}");
 }
@@ -165,10 +167,10 @@ fn save_outcome(fault: &Fault, outcome: &Outcome) {
     std::fs::write(results_dir(fault).join(OUTCOME_FILE), serde_json::to_string(outcome).unwrap()).unwrap();
 }
 
-fn read_table(library: &Library, faults: &[&Fault]) -> ResultTable {
+fn read_outcomes(faults: &[&Fault]) -> Vec<Outcome> {
     let read_outcome = |fault: &&Fault| match std::fs::read(results_dir(fault).join(OUTCOME_FILE)) {
         Ok(json) => serde_json::from_slice(&json).unwrap(),
         Err(_) => Outcome { fault: fault.name.clone(), error: Some("its worker failed".into()), ..Outcome::default() },
     };
-    library.table(&Vec::from_iter(faults.iter().map(read_outcome)))
+    faults.iter().map(read_outcome).collect()
 }

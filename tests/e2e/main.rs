@@ -46,6 +46,7 @@ mod repair_series;
 mod support;
 mod talos;
 mod talos_client;
+mod talos_library;
 mod talos_restore;
 mod talos_upstream_code_node;
 mod teardown;
@@ -157,6 +158,9 @@ const NIGHTLY: &[&str] = &[
     "talos::run_long_outage_tests",
     "talos_restore::from_survivor",
     "talos_restore::from_backup",
+    "talos_restore::works_with_talos_1_15_rules",
+    "talos_library::reads_resources_and_credentials",
+    "talos_library::patches_fit_each_version",
     "talos_restore::rolls_back_healthy_cluster",
     "backups::survives_full_disk_failing_bucket_and_lost_objects",
     "backups::large_database_survives_kill_in_constant_memory",
@@ -236,6 +240,7 @@ const ON_TALOS: &[TestCase] = &[
     ("talos::repairs_after_two_commands", talos::repairs_after_two_commands),
     ("talos_restore::from_survivor", talos_restore::from_survivor),
     ("talos_restore::from_backup", talos_restore::from_backup),
+    ("talos_restore::works_with_talos_1_15_rules", talos_restore::works_with_talos_1_15_rules),
     ("talos_restore::rolls_back_healthy_cluster", talos_restore::rolls_back_healthy_cluster),
 ];
 
@@ -261,6 +266,8 @@ const STARTS_OWN_LAB: &[(&str, fn())] = &[
     ),
     ("etcd_versions::etcd_3_5", etcd_versions::etcd_3_5),
     ("etcd_versions::etcd_3_7", etcd_versions::etcd_3_7),
+    ("talos_library::reads_resources_and_credentials", talos_library::reads_resources_and_credentials),
+    ("talos_library::patches_fit_each_version", talos_library::patches_fit_each_version),
     ("kubeadm::restores_backup_from_bucket", kubeadm::restores_backup_from_bucket),
     ("kubeadm::gates_maintenance", kubeadm::gates_maintenance),
     ("kubeadm::predicts_failed_restarts", kubeadm::predicts_failed_restarts),

@@ -12,7 +12,8 @@ use defib_lab::{LabComponent, LabFault, LabNode, status};
 use crate::daemon::http_get;
 use crate::healthy_cluster::assert_stays_healthy;
 use crate::support::{
-    DaemonProcess, E2eContext, TestConfig, count_nodes_with_logs_read, wait_until, wait_until_polling_fast,
+    DEFIB_BIN, DaemonProcess, E2eContext, TestConfig, count_nodes_with_logs_read, first_cluster_report,
+    stdout_and_stderr, user_command_on_defib_host, wait_until, wait_until_polling_fast,
 };
 use crate::{playbooks, printed_commands, talos_client, two_commands};
 
@@ -42,7 +43,23 @@ pub(crate) fn repairs_after_two_commands(e2e: &E2eContext) {
     let home = e2e.lab.layout().run_dir().join("two-commands");
     std::fs::create_dir(&home).unwrap();
     let flags = format!("--talosconfig {} --context admin", e2e.lab.layout().talosconfig_file().display());
-    two_commands::set_up_and_repair(&e2e.lab, &home, &flags, || crash_apiserver_until_vip_moves(e2e));
+    let defib = |arguments: &[&str]| {
+        let mut command = user_command_on_defib_host(&e2e.lab, &home, Path::new(DEFIB_BIN));
+        command.env("TALOSCONFIG", e2e.lab.layout().talosconfig_file()).args(arguments).output().unwrap()
+    };
+    wait_until("a check with only a talosconfig succeeds", TIMEOUT, || {
+        let screen = stdout_and_stderr(&defib(&["check"]));
+        println!("{screen}");
+        screen.contains("HEALTHY") && screen.contains("NEXT  defib init\n")
+    });
+    two_commands::set_up_and_repair(&e2e.lab, &home, &flags, || {
+        wait_until("the cluster is healthy, and each member has fsync figures", TIMEOUT, || {
+            let report = first_cluster_report(&defib(&["status", "--output", "json"]));
+            let has_figures = |node: LabNode| report["figures"][node.name()]["fsync_p99_ms"].is_number();
+            report["state"] == "well" && LabNode::CONTROL_PLANES.into_iter().all(has_figures)
+        });
+        crash_apiserver_until_vip_moves(e2e);
+    });
     let talosconfig = home.join("pki/talosconfig");
     let talos = defib_config::TalosCredential { talosconfig_file: talosconfig, context: None };
     let access = defib_clusters::client::talos::read_talos_access_level(&talos);

@@ -1,5 +1,6 @@
 //! `defib recover --restore-etcd --admin-talosconfig` on real Talos, on a terminal and under write load.
 
+mod newer_talos;
 mod stand_in;
 
 use std::path::PathBuf;
@@ -15,7 +16,9 @@ use etcd_client::GetOptions;
 use crate::backups::list_backups;
 use crate::backups::storage::generate_age_key;
 use crate::etcd_quota::EtcdTestClient;
-use crate::support::{E2eContext, TestConfig, run_successfully, user_command_on_defib_host, wait_until};
+use crate::support::{
+    E2eContext, TestConfig, run_successfully, stdout_and_stderr, user_command_on_defib_host, wait_until,
+};
 use crate::terminal::OperatorBehavior::{self, Confirms, MistypesConfirmation};
 use crate::terminal::{kill_during_each_step, restored_revision, run_on_terminal};
 
@@ -165,7 +168,7 @@ pub(crate) fn from_survivor(e2e: &E2eContext) {
         restore.damage_member(Cp3);
         is_old_cluster_down.store(true, Ordering::SeqCst);
         restore.assert_exits("--declare-failed cp1", Confirms, EXIT_REJECTED, "cp1 responds");
-        let newer_talos = e2e.lab.layout().run_dir().join(stand_in::NEWER_TALOS_FILE);
+        let newer_talos = e2e.lab.layout().run_dir().join(stand_in::UNREVIEWED_TALOS_FILE);
         std::fs::write(&newer_talos, "").unwrap();
         restore.assert_exits("", Confirms, EXIT_REJECTED, "has Talos 1.19");
         std::fs::remove_file(newer_talos).unwrap();
@@ -179,6 +182,28 @@ pub(crate) fn from_survivor(e2e: &E2eContext) {
     });
     assert_eq!(restore.take_stand_in_calls(), ["Reset cp1", "Reset cp2", "Reset cp3", "ServiceStart cp3"]);
     restore.shell("cd .local/state/defib/etcd-recovery/lab; grep -q /load/ *-cp2.db && ! ls temporary-*");
+}
+
+/// The stand-in adds what Talos 1.15 changes for defib: it hides the static pods, and lists no etcd that has no data.
+pub(crate) fn works_with_talos_1_15_rules(e2e: &E2eContext) {
+    let restore = Restore::new(e2e);
+    std::fs::write(e2e.lab.layout().run_dir().join(stand_in::TALOS_1_15_FILE), "").unwrap();
+    let ports = format!("    ports: {{ talos: {} }}\n    nodes:", stand_in::PORT);
+    let reader = e2e.write_config("reader", &[("    nodes:", &ports), ("context: lab", "context: reader")]);
+    wait_until("preflight says yes", TIMEOUT, || {
+        let output = e2e.run_defib(&reader, &["preflight", "cp1"]);
+        println!("{}", stdout_and_stderr(&output));
+        output.status.success()
+    });
+    assert_eq!(restore.take_stand_in_calls(), ["Redact cp1", "Redact cp2", "Redact cp3"]);
+    restore.run_under_load(|is_old_cluster_down| {
+        restore.damage_member(Cp1);
+        restore.damage_member(Cp3);
+        is_old_cluster_down.store(true, Ordering::SeqCst);
+        restore.assert_exits("", Confirms, 0, "✓ etcd is healthy on cp1, cp2 and cp3")
+    });
+    let calls = restore.take_stand_in_calls();
+    assert_eq!(calls[..6], ["Joining cp1", "Joining cp2", "Joining cp3", "Reset cp1", "Reset cp2", "Reset cp3"]);
 }
 
 pub(crate) fn from_backup(e2e: &E2eContext) {

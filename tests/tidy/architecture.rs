@@ -81,7 +81,8 @@ pub(crate) fn engine_depends_on_nothing(manifest: &str) -> Vec<String> {
 /// The engine's modules, lowest layer first. Each may use only those listed before it. A module that is not listed
 /// counts as its parent.
 const ENGINE_LAYERS: &[&str] = &[
-    "time time::probe_schedule observation time::debounce time::episodes reason etcd_copies reviewed_versions",
+    "time time::probe_schedule observation time::debounce time::episodes reason etcd_copies",
+    "reviewed_versions version_traits",
     // Domain types: actions, findings, blockers, records, events.
     "action platform::systemd platform::talos platform",
     "safety::rate_limit safety::playbook_test_evidence finding::threshold finding",

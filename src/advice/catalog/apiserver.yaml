@@ -217,8 +217,8 @@ steps:
     kind: inspect
     text: >-
       If the node cannot be recovered, find the container ID of a failing API server: {command}. Then check its logs:
-      `$ talosctl -n {any} logs -k ID`.
-    command: talosctl -n {any} containers -k
+      `$ talosctl -n {any} logs {cri} ID`.
+    command: talosctl -n {any} containers {cri}
     needs: [any-talos-api]
   reorder-etcd-servers:
     kind: fix
@@ -253,13 +253,19 @@ steps:
   talos-raise-memory-limit:
     kind: fix
     text: >-
-      If the API server on {node} hit its memory limit, raise the limit: {command}. If you use `KubeAPIServerConfig`
-      (Talos 1.14+), set the limit there instead.
+      If the API server on {node} hit its memory limit, raise the limit: {command}. If Talos rejects that, the node has
+      the newer document: `$ talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: KubeAPIServerConfig,
+      resources: {limits: {memory: {limit}}}}'`.
     command: "talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'"
     needs: [talos-api]
     stops: apiserver
     variants:
       - { when: [memory-limit-not-reached], omit: true }
+      - when: [talos-without-documents]
+        text: If the API server on {node} hit its memory limit, raise the limit
+        command: "talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'"
+        needs: [talos-api]
+        stops: apiserver
   raise-memory-limit:
     kind: fix
     text: >-
@@ -301,8 +307,8 @@ steps:
     actions: [restart-container kube-apiserver]
     text: >-
       If the process is an old API server, find its container ID on {node}: {command}. Then stop the container:
-      `$ talosctl -n {address} restart -k ID` (despite its name, this command only stops it).
-    command: talosctl -n {address} containers -k
+      `$ talosctl -n {address} restart {cri} ID` (despite its name, this command only stops it).
+    command: talosctl -n {address} containers {cri}
     needs: [talos-api]
   find-port-owner:
     kind: inspect
@@ -325,17 +331,17 @@ steps:
   talos-find-apiserver-logs:
     kind: inspect
     text: >-
-      Find the API server's container ID on {node}: {command}. Then check its logs: `$ talosctl -n {address} logs -k
+      Find the API server's container ID on {node}: {command}. Then check its logs: `$ talosctl -n {address} logs {cri}
       ID`.
-    command: talosctl -n {address} containers -k
+    command: talosctl -n {address} containers {cri}
     needs: [talos-api]
   talos-restart-apiserver:
     kind: fix
     actions: [restart-container kube-apiserver]
     text: >-
       Find the API server's container ID on {node}: {command}, and restart the container: `$ talosctl -n {address}
-      restart -k ID`.
-    command: talosctl -n {address} containers -k
+      restart {cri} ID`.
+    command: talosctl -n {address} containers {cri}
     needs: [talos-api]
     stops: apiserver
   check-apiserver-logs:
@@ -421,7 +427,7 @@ steps:
   talos-check-apiserver-logs:
     kind: inspect
     text: Check the API server logs on {node}
-    command: talosctl -n {address} logs -k kube-system/kube-apiserver-{node}:kube-apiserver
+    command: talosctl -n {address} logs {cri} kube-system/kube-apiserver-{node}:kube-apiserver
     needs: [talos-api]
   list-node-readiness-checks:
     kind: inspect
@@ -444,8 +450,8 @@ steps:
     actions: [restart-container kube-apiserver]
     text: >-
       Restart the API servers[[ one at a time]]. Find the container ID on {node}: {command}. Then restart the container:
-      `$ talosctl -n {address} restart -k ID`.
-    command: talosctl -n {address} containers -k
+      `$ talosctl -n {address} restart {cri} ID`.
+    command: talosctl -n {address} containers {cri}
     needs: [talos-api]
     stops: apiserver
   restart-controllers:
@@ -596,8 +602,8 @@ steps:
   talos-replace-kubernetes-ca:
     kind: fix
     text: >-
-      If the Kubernetes CA has expired, replace it manually in the machine configuration (`cluster.ca`, or the
-      `KubeAPIServerCAConfig` document in Talos 1.14 and later). {command} does not work with an expired CA.
+      If the Kubernetes CA has expired, replace it manually in the machine configuration, under {cluster.ca}.
+      {command} does not work with an expired CA.
     command: talosctl rotate-ca
   check-certificates:
     kind: inspect
@@ -646,19 +652,19 @@ steps:
   talos-check-controller-manager-logs:
     kind: inspect
     text: Check the kube-controller-manager logs on {node}
-    command: talosctl -n {address} logs -k kube-system/kube-controller-manager-{node}:kube-controller-manager
+    command: talosctl -n {address} logs {cri} kube-system/kube-controller-manager-{node}:kube-controller-manager
     needs: [talos-api]
   talos-find-controller-manager-logs:
     kind: inspect
     text: >-
-      Find the kube-controller-manager container ID: {command}. Then check its logs: `$ talosctl -n {any} logs -k ID`.
-    command: talosctl -n {any} containers -k
+      Find the kube-controller-manager container ID: {command}. Then check its logs: `$ talosctl -n {any} logs {cri} ID`.
+    command: talosctl -n {any} containers {cri}
     needs: [any-talos-api]
   talos-restart-hung-controller:
     kind: fix
     actions: [restart-container kube-controller-manager, restart-container kube-scheduler]
     text: If the container is running but hangs, restart it
-    command: talosctl -n {any} restart -k ID
+    command: talosctl -n {any} restart {cri} ID
     needs: [any-talos-api]
   find-controller-manager-logs:
     kind: inspect
@@ -683,12 +689,12 @@ steps:
   talos-check-scheduler-logs:
     kind: inspect
     text: Check the kube-scheduler logs on {node}
-    command: talosctl -n {address} logs -k kube-system/kube-scheduler-{node}:kube-scheduler
+    command: talosctl -n {address} logs {cri} kube-system/kube-scheduler-{node}:kube-scheduler
     needs: [talos-api]
   talos-find-scheduler-logs:
     kind: inspect
-    text: "Find the kube-scheduler container ID: {command}. Then check its logs: `$ talosctl -n {any} logs -k ID`."
-    command: talosctl -n {any} containers -k
+    text: "Find the kube-scheduler container ID: {command}. Then check its logs: `$ talosctl -n {any} logs {cri} ID`."
+    command: talosctl -n {any} containers {cri}
     needs: [any-talos-api]
   find-scheduler-logs:
     kind: inspect

@@ -11,7 +11,10 @@ findings:
     - when: [talos]
       steps: [talos-issue-accepted-certificate, issue-certificates, replace-rejected-credentials]
     - steps: [renew-kubernetes-credential, issue-credentials-on-node, restart-defib-and-check-clock]
-  trust-mismatch: [update-trusted-ca, check-defib-clock]
+  trust-mismatch:
+    - when: [talos, talos-credential]
+      steps: [update-trusted-ca, talos-follow-ca-rotation, check-defib-clock]
+    - steps: [update-trusted-ca, check-defib-clock]
   hypervisor-unusable: [check-proxmox-token, check-proxmox-connection, set-vm-id]
   fence-agent-unusable: [check-fence-agent]
   cluster-api-unusable: [check-cluster-api-access, match-machine-name]
@@ -136,6 +139,12 @@ steps:
     text: >-
       If the cluster was rebuilt or its CA was rotated, give defib the new credentials and CA file. If only one node is
       affected, check whether another machine has taken its address.
+  talos-follow-ca-rotation:
+    kind: fix
+    text: >-
+      After `talosctl rotate-ca` for etcd or Kubernetes, issue new files with an admin talosconfig: {command}. defib
+      cannot connect to a Talos API with an ML-DSA CA, which `--with-pqc` makes.
+    command: talosctl -n {any} get machineconfig -o yaml | defib credentials issue --from /dev/stdin --out pki --force
   check-defib-clock:
     kind: inspect
     text: Check the clock on defib's host

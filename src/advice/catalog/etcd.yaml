@@ -99,7 +99,7 @@ findings:
     - steps: [set-up-etcdctl, remove-stale-member, add-control-plane-node]
   etcd-metrics-closed:
     - when: [talos]
-      steps: [talos-use-secure-metrics, talos-expose-metrics]
+      steps: [talos-allow-metrics-port]
     - steps: [expose-metrics, configure-metrics-address]
   etcd-certificate-expired:
     - when: [talos]
@@ -528,7 +528,7 @@ steps:
   talos-update-advertised-subnets:
     kind: fix
     text: >-
-      After etcd recovers, set `cluster.etcd.advertisedSubnets` to the nodes' current subnet[[, one node at a time]].
+      After etcd recovers, set {cluster.etcd.advertisedSubnets} to the nodes' current subnet[[, one node at a time]].
   update-peer-urls:
     kind: fix
     text: After etcd recovers, change the peer URLs to the current node addresses[[, one node at a time]].
@@ -571,6 +571,8 @@ steps:
         text: >-
           If this was a single-member cluster, reset the membership on the original node as described in
           docs/k3s-rke2-k0s.md. No data is lost because the new member has none.
+      # On other versions, the flag can destroy the member.
+      - { unless: [safe-force-new-cluster], use: restore-from-working-member }
       - unless: [talos, kubeadm]
         cost: This restarts etcd on the original member.
         text: >-
@@ -585,7 +587,8 @@ steps:
       Keep no backup file in that directory. The kubelet then restarts etcd.
     variants:
       - { when: [sql-datastore], use: check-sql-datastore }
-      - { unless: [talos, kubeadm], use: force-new-cluster }
+      - unless: [talos, kubeadm]
+        text: Before you restart anything on {node}, remove the `force-new-cluster` option from etcd's configuration.
   keep-all-data:
     kind: fix
     text: Do not erase, reset or replace any node yet. To see who has the data and how to restore it, run {command}.
@@ -744,7 +747,7 @@ steps:
       Defragment etcd on each node[[ in turn]]: {command}. Then clear the alarm: `$ talosctl -n {any} etcd alarm
       disarm`.
     command: talosctl -n {address} etcd defrag
-    note: If defragmenting frees too little space, raise `quota-backend-bytes` under `cluster.etcd.extraArgs`.
+    note: If defragmenting frees too little space, raise `quota-backend-bytes` under {cluster.etcd.extraArgs}.
     needs: [talos-api, any-talos-api, any-etcd]
   count-objects:
     kind: inspect
@@ -781,8 +784,8 @@ steps:
   talos-raise-quota:
     kind: fix
     text: >-
-      If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` (under
-      `cluster.etcd.extraArgs` in Talos).
+      If DB SIZE and IN USE are similar, delete unneeded objects or raise `quota-backend-bytes` under
+      {cluster.etcd.extraArgs}.
   defragment:
     kind: fix
     text: Defragment etcd on {node}
@@ -857,14 +860,11 @@ steps:
       member: `$ etcdctl member remove ID`.
     command: etcdctl member list
     needs: [etcd, peers]
-  talos-use-secure-metrics:
-    kind: fix
-    text: "On Talos 1.14 and later, set `etcd-metrics: https://:2383` in defib.yaml."
-  talos-expose-metrics:
+  talos-allow-metrics-port:
     kind: fix
     text: >-
-      On Talos 1.13 and earlier, set `cluster.etcd.extraArgs.listen-metrics-urls: http://0.0.0.0:2381` in the machine
-      configuration and `etcd-metrics: http://:2381` in defib.yaml.
+      Let defib's host reach the metrics on {node}, also in Talos's ingress firewall. They are on TCP port 2383, or on
+      etcd's client port before Talos 1.14. defib finds the port itself if `etcd-metrics` is not set in defib.yaml.
   expose-metrics:
     kind: fix
     about: etcd
@@ -889,8 +889,8 @@ steps:
   talos-replace-etcd-ca:
     kind: fix
     text: >-
-      If the etcd CA has expired, do not reboot any node. Replace the CA first (`cluster.etcd.ca` in the Talos machine
-      configuration).
+      If the etcd CA has expired, do not reboot any node. First replace it in the machine configuration, under
+      {cluster.etcd.ca}.
   talos-reboot-for-etcd-certificates:
     kind: fix
     text: If only the member certificates have expired, reboot one node[[ at a time]]
@@ -942,7 +942,7 @@ steps:
         stops: node
   talos-compare-etcd-ca:
     kind: fix
-    text: Make sure that `cluster.etcd.ca` in {node}'s machine configuration matches the other nodes.
+    text: Make sure that {cluster.etcd.ca} in {node}'s machine configuration matches the other nodes.
     needs: [peers]
   talos-reboot-for-refused-certificate:
     kind: fix

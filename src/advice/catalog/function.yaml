@@ -35,8 +35,8 @@ steps:
     variants:
       - when: [talos]
         text: >-
-          In the machine configuration of {node}, set `secretboxEncryptionSecret` to the key that encrypted the data.
-          Keep a copy of the current key, and do not delete the encrypted data.
+          In the machine configuration of {node}, put the key that encrypted the data in
+          {cluster.secretboxEncryptionSecret}. Keep a copy of the current key, and do not delete the encrypted data.
   restart-apiserver-after-fix:
     text: Then restart the API server on {node}, which reads the keys only when it starts.
     stops: apiserver
@@ -64,7 +64,7 @@ steps:
     variants:
       - when: [talos]
         text: >-
-          In the machine configuration of {node}, set `cluster.serviceAccount.key` to the key that signed the tokens
+          In the machine configuration of {node}, set {cluster.serviceAccount.key} to the key that signed the tokens
           in use. Keep a copy of the current key.
   align-token-flags:
     text: >-

@@ -567,13 +567,21 @@ steps:
   talos-raise-memory-request:
     kind: fix
     text: >-
-      Raise the API server's memory request on {node} (this restarts the pod): {command}. Do not exceed its limit. On
-      Talos 1.14+, patch `KubeAPIServerConfig`.
+      Raise the API server's memory request on {node} (this restarts the pod): {command}. Do not exceed its limit. If
+      Talos rejects that, the node has the newer document: `$ talosctl -n {address} patch mc -p '{apiVersion: v1alpha1,
+      kind: KubeAPIServerConfig, resources: {requests: {memory: {request}}}}'`.
     command: "talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: {request}}}}}}'"
     needs: [talos-api]
     stops: apiserver
     variants:
       - { when: [memory-limit-too-low], omit: true }
+      - when: [talos-without-documents]
+        text: >-
+          Raise the API server's memory request on {node} (this restarts the pod): {command}. Do not exceed its limit.
+        command: >-
+          talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: {request}}}}}}'
+        needs: [talos-api]
+        stops: apiserver
   talos-list-memory-consumers:
     kind: inspect
     text: >-
@@ -984,9 +992,7 @@ steps:
       configuration.
   talos-place-backoff-setting:
     kind: fix
-    text: >-
-      On Talos, put `crashLoopBackOff` under `machine.kubelet.extraConfig`. If the machine configuration has a
-      `KubeletConfig` document (Talos 1.14 and later), put it under `config` in that document.
+    text: On Talos, put `crashLoopBackOff` under {machine.kubelet.extraConfig}.
   list-log-senders:
     kind: inspect
     text: >-

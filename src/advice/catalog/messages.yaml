@@ -333,6 +333,11 @@ classes:
     kind: revert
     text: Correct or remove that setting, or roll back to a version that accepts it.
     variants:
+      - when: [talos, etcd-log]
+        unless: [talos-restarts-etcd]
+        intro: Correct or remove that setting in the machine configuration, or roll back to a version that accepts it.
+        text: Then reboot {node}, because Talos applies etcd's settings only at boot.
+        stops: node
       - when: [talos]
         text: Correct or remove that setting in the machine configuration, or roll back to a version that accepts it.
   encryption-key:

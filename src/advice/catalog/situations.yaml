@@ -177,6 +177,14 @@ steps:
     text: Check why Talos has not started etcd on {node}
     command: talosctl -n {address} service etcd
     needs: [talos-api]
+    variants:
+      - { when: [talos-etcd-membership], use: talos-check-etcd-membership }
+  talos-check-etcd-membership:
+    kind: inspect
+    text: Check why Talos has not started etcd on {node}
+    command: talosctl -n {address} get etcdmembershipstatus -o yaml
+    note: In the phase `joining`, this node has no etcd data.
+    needs: [talos-api]
   talos-check-join-path:
     kind: inspect
     text: If etcd cannot join, check ports 2379 and 2380 between the nodes, and look for a stale member to remove
@@ -188,6 +196,8 @@ steps:
     command: talosctl -n {address} service etcd
     note: If etcd is waiting to join a cluster, this node has no etcd data.
     needs: [talos-api]
+    variants:
+      - { when: [talos-etcd-membership], use: talos-check-etcd-membership }
   restore-before-join:
     kind: fix
     text: >-

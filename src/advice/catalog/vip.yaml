@@ -182,8 +182,8 @@ steps:
       that it announces the address again.
   talos-check-kube-vip-logs:
     kind: inspect
-    text: "Find a kube-vip container ID: {command}. Then check its logs: `$ talosctl -n {address} logs -k ID`."
-    command: talosctl -n {addresses} containers -k
+    text: "Find a kube-vip container ID: {command}. Then check its logs: `$ talosctl -n {address} logs {cri} ID`."
+    command: talosctl -n {addresses} containers {cri}
     needs: [any-talos-api, talos-api]
   interpret-vip-logs:
     kind: revert
@@ -294,8 +294,8 @@ steps:
     actions: [restart-container kube-vip]
     text: >-
       If you use kube-vip, find its container ID on the node that holds the VIP: {command}. Then restart the container:
-      `$ talosctl -n {holder} restart -k ID`.
-    command: talosctl -n {holder} containers -k
+      `$ talosctl -n {holder} restart {cri} ID`.
+    command: talosctl -n {holder} containers {cri}
     needs: [holder-talos-api]
     variants:
       - { when: [talos-vip], omit: true }

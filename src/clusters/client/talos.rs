@@ -17,6 +17,7 @@ mod credentials;
 mod endpoint;
 mod etcd_quorum;
 mod etcd_recovery;
+mod etcd_service;
 mod hung_calls;
 mod identity;
 mod logs;
@@ -45,6 +46,7 @@ use defib_engine::observation::{
 };
 use defib_engine::platform::talos;
 use defib_engine::time::UnixMs;
+use defib_engine::version_traits::VersionTrait;
 use defib_formats::sanitize::sanitize_server_text;
 use defib_node_logs::parsers::image_pull;
 use defib_node_logs::parsers::secrets::mask_secrets_and_shorten;
@@ -103,6 +105,7 @@ pub struct TalosClient {
     /// Limits the calls that can stay open indefinitely, such as reads from a hung disk.
     hung_call_limiter: Arc<HungCallLimiter>,
     version_cache: TtlCache<wire::VersionResponse>,
+    pending_etcd_settings_cache: TtlCache<bool>,
     infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache,
 }
 
@@ -140,6 +143,7 @@ impl TalosClient {
             proxy_target: ProxyTarget::default(),
             hung_call_limiter: HungCallLimiter::shared_for_address(address),
             version_cache: TtlCache::default(),
+            pending_etcd_settings_cache: TtlCache::default(),
             infrequent_metrics_cache: machine_metrics::InfrequentMetricsCache::default(),
         }
     }
@@ -162,6 +166,7 @@ impl TalosClient {
     /// Makes the next requests also fetch the slowly changing values: version, load and clock.
     pub fn invalidate_caches(&self) {
         self.version_cache.clear();
+        self.pending_etcd_settings_cache.clear();
         self.infrequent_metrics_cache.clear();
     }
 
@@ -170,6 +175,7 @@ impl TalosClient {
     /// # Errors
     /// [`ProbeError`].
     pub async fn services(&self, timeout: Duration) -> Result<NodeServices, ProbeError> {
+        let deadline = timeout_clock::StallExcludingInstant::now() + timeout;
         let request = |mut machine: MachineServiceClient<TalosTransport>| async move {
             let mut list_client = machine.clone().max_decoding_message_size(LIST_RESPONSE_BYTES_MAX);
             let version = async { Ok(machine.version(wire::Empty {}).await?.into_inner()) };
@@ -182,11 +188,16 @@ impl TalosClient {
         let list = single_reply_message(list.into_inner().messages, |list| list.metadata.as_ref())?;
         let version = single_reply_message(version.messages, |version| version.metadata.as_ref())?;
         let os_version = sanitize_server_text(&version.version.unwrap_or_default().tag);
-        Ok(NodeServices {
+        let mut listed = NodeServices {
             os_version,
             services: list.services.into_iter().take(MAX_SERVICES_OR_CONTAINERS).map(parse_service).collect(),
             forces_new_etcd_cluster: false,
-        })
+        };
+        if listed.etcd().is_none() && VersionTrait::EtcdMembershipStatus.is_in(&listed.os_version) {
+            let remaining = deadline.saturating_duration_since(timeout_clock::StallExcludingInstant::now());
+            listed.services.extend(self.unregistered_etcd_service(remaining).await);
+        }
+        Ok(listed)
     }
 
     /// Returns the ready sandboxes of the pods in `kube-system` and their containers, including exited ones.

@@ -3,6 +3,7 @@
 mod checker;
 
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use defib_config::Config;
@@ -14,7 +15,8 @@ use tokio::time::Instant;
 
 use self::checker::PATIENCE;
 pub(super) use self::checker::{ClusterChecker, fetch_daemon_states, probe_and_diagnose_once};
-use super::discovered_config::DiscoveredConfig;
+use super::discovered_config::{self, DiscoveredConfig};
+use super::invocation::program_name;
 use super::kubeconfig_args::KubeconfigArgs;
 use super::{
     CliExit, OutputFormat, build_tokio_runtime, defib_command_prefix, has_simulation_journal, print_error, print_json,
@@ -127,6 +129,25 @@ pub(super) fn main_with_kubeconfig(args: &CheckArgs) -> CliExit {
         Ok(print_reports(args, &reports, &discovered.command_prefix, daemon_running))
     });
     result.unwrap_or_else(|exit| exit)
+}
+
+/// Checks the cluster that `talosctl` would use: its nodes, and etcd through them.
+pub(super) fn main_with_talosconfig(args: &CheckArgs, talosconfig: PathBuf) -> Result<CliExit, CliExit> {
+    let runtime = build_tokio_runtime()?;
+    let has_multiple_clusters = false;
+    let daemon_running = false;
+    let reports = runtime.block_on(async {
+        let config = discovered_config::from_talosconfig(talosconfig, args.cluster.as_deref()).await?;
+        Ok(check_until_condition(args, &config, has_multiple_clusters, Vec::new()).await)
+    });
+    // Does not wait for a DNS lookup that has timed out.
+    runtime.shutdown_background();
+    let mut reports: Vec<CheckReport> = reports?;
+    for report in &mut reports {
+        report.next_command_override =
+            Some(("init", "writes defib.yaml, to also monitor the API servers and to repair"));
+    }
+    Ok(print_reports(args, &reports, program_name(), daemon_running))
 }
 
 /// Checks the only cluster of `config`, as `defib check` does.

@@ -1,9 +1,10 @@
-//! The configuration of `check`, `audit`, `bundle` and `top` if there is only a kubeconfig.
+//! The configuration of `check`, `audit`, `bundle` and `top` if there is only a kubeconfig, and that of `check`
+//! if there is only a talosconfig.
 //!
 //! The discovered cluster is rendered as YAML and parsed, so it is validated like `defib.yaml`. It has no journal and
 //! no playbooks.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use defib_clusters::discovery::{
     DiscoveredCluster, ENDPOINT_PSEUDO_NODE_NAME, EndpointOnlyReason, render_cluster_entry,
@@ -15,7 +16,7 @@ use super::kubeconfig_args::KubeconfigArgs;
 use super::{CliExit, build_tokio_runtime, init, print_error, report_usage_error};
 
 /// No journal can exist below `/dev/null`, so none is read or created.
-const CONFIG_HEADER: &str = "mode: observe\njournal: /dev/null\nclusters:\n";
+const NO_JOURNAL: &str = "/dev/null";
 
 #[derive(Clone, Debug)]
 pub(super) struct DiscoveredConfig {
@@ -80,12 +81,29 @@ impl DiscoveredConfig {
     }
 }
 
-fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> Result<Config, CliExit> {
-    let text = format!("{CONFIG_HEADER}{}", render_cluster_entry(cluster));
-    let mut config = UnvalidatedConfig::new(Path::new("discovered"), &text).into_validated().map_err(|problems| {
+/// Discovers the nodes as `defib init` does, and prints what was found to stderr.
+pub(super) async fn from_talosconfig(talosconfig: PathBuf, cluster_flag: Option<&str>) -> Result<Config, CliExit> {
+    if cluster_flag.is_some() {
+        return Err(report_usage_error("--cluster selects a cluster in defib.yaml, and there is no defib.yaml"));
+    }
+    print_error(&format!("defib: using talosconfig {}", talosconfig.display()));
+    parse_config(&init::render_minimal_config(talosconfig).await.map_err(|reason| report_usage_error(&reason))?)
+}
+
+pub(super) fn is_discovered(config: &Config) -> bool {
+    config.journal_dir == Path::new(NO_JOURNAL)
+}
+
+fn parse_config(text: &str) -> Result<Config, CliExit> {
+    let text = format!("journal: {NO_JOURNAL}\n{text}");
+    UnvalidatedConfig::new(Path::new("discovered"), &text).into_validated().map_err(|problems| {
         print_error(&format!("defib: the discovered cluster is not a valid configuration\n{text}{problems}"));
         CliExit::StateUnknown
-    })?;
+    })
+}
+
+fn build_config(cluster: &DiscoveredCluster, selection: KubeconfigSelection) -> Result<Config, CliExit> {
+    let mut config = parse_config(&format!("mode: observe\nclusters:\n{}", render_cluster_entry(cluster)))?;
     let selection = KubeconfigSelection {
         is_endpoint_only: cluster.endpoint_only_reason.is_some(),
         has_managed_control_plane: cluster.is_managed(),

@@ -201,6 +201,28 @@ pub(super) fn default_talosconfig() -> Option<PathBuf> {
     from_env.or_else(|| path_in_home_dir(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))))
 }
 
+/// Returns a configuration with nothing but the nodes and this talosconfig.
+pub(super) async fn render_minimal_config(talosconfig: PathBuf) -> Result<String, String> {
+    let summary = read_talosconfig_summary(&talosconfig, None).map_err(|error| format_error_chain(&error))?;
+    if summary.endpoints.is_empty() {
+        return Err(format!("context {} has no endpoints; add a control plane node to it", summary.context));
+    }
+    let talos = TalosCredential { talosconfig_file: talosconfig, context: None };
+    let offline = false;
+    let control_plane = discover_control_plane(&summary.endpoints, &summary.default_nodes, &talos, offline).await?;
+    let draft = ConfigDraft {
+        cluster_name: summary.context,
+        talos_credential: talos,
+        control_plane: control_plane.truncate_to_limit(),
+        vip: None,
+        apiserver_access: None,
+        issued_credential_lines: None,
+        choices: SetupChoices::default(),
+        config_dir: PathBuf::new(),
+    };
+    Ok(draft.render_yaml())
+}
+
 fn build_draft(args: &InitArgs, talosconfig: PathBuf) -> Result<ConfigDraft, String> {
     let summary =
         read_talosconfig_summary(&talosconfig, args.context.as_deref()).map_err(|error| format_error_chain(&error))?;

@@ -7,6 +7,7 @@ use super::playbook_selection::PlaybookEvaluation;
 use super::tracked_finding::TrackedFinding;
 use super::{ClusterEngine, PollContext, job_status, node_metrics};
 use crate::action::{Action, ActionRiskLevel};
+use crate::diagnosis::apiserver::controller_manager_down::missing_lease_reason;
 use crate::diagnosis::defib_self::network_isolated;
 use crate::diagnosis::{self, RuleTag};
 use crate::finding::FindingKey;
@@ -14,10 +15,9 @@ use crate::incident::{FindingGraph, etcd_restore_plan};
 use crate::interface::settings::ControlPlaneTopology;
 use crate::interface::status::{self, ClusterStatus};
 use crate::maintenance_gate::evaluate_gate;
-use crate::observation::ProbeKind;
 use crate::playbook::Playbook;
-use crate::reason::UnknownVerdictReason;
 use crate::safety::action_ledger::PlaybookRateLimitUsage;
+use crate::state::view::ClusterView;
 use crate::time::ClockReading;
 
 impl ClusterEngine {
@@ -47,7 +47,7 @@ impl ClusterEngine {
             fault_on_node_majority: None,
             is_own_network_down: poll.fleet.network_check_address_count > 0
                 && open_findings.keys().any(|key| key.rule_name == network_isolated::RULE.name),
-            unevaluated_findings: self.unevaluated_findings(open_findings),
+            unevaluated_findings: self.unevaluated_findings(open_findings, &self.cluster_view(poll)),
             open_incidents: self.incidents.open_incidents(),
             recent_outage_count: 0,
             latest_outage: None,
@@ -118,14 +118,16 @@ impl ClusterEngine {
     }
 
     /// Returns the findings whose state is unknown. An open finding is not listed a second time as unknown.
-    fn unevaluated_findings(&self, open_findings: &FindingGraph) -> Arc<[status::UnevaluatedFinding]> {
+    fn unevaluated_findings(
+        &self,
+        open_findings: &FindingGraph,
+        view: &ClusterView<'_>,
+    ) -> Arc<[status::UnevaluatedFinding]> {
         let mut current = Vec::with_capacity(self.status.unevaluated_findings.len());
-        let lease_probes = [ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects];
-        let lacks_leases = !lease_probes.iter().any(|kind| self.settings.enabled_probes.contains(kind));
         for (key, tracked) in self.tracked_findings.iter() {
             let mut reason = tracked.unknown_reason_for_status();
-            if lacks_leases && tracked.rule.has_tag(RuleTag::NeedsLeaseToDetectHang) {
-                reason.get_or_insert(Cow::Owned(UnknownVerdictReason::NotConfigured(ProbeKind::LeaderLeasesFromEtcd)));
+            if reason.is_none() && tracked.rule.has_tag(RuleTag::NeedsLeaseToDetectHang) {
+                reason = missing_lease_reason(view, tracked.rule.component).map(Cow::Owned);
             }
             if let Some(reason) = reason
                 && !open_findings.contains_key(key)

@@ -14,8 +14,10 @@ use crate::observation::{
     APISERVER_POD_NAME, LifecycleStage, MachineMetrics, NodeName, NodeServices, PodStartFailureKind, ProbeKind,
     ServiceState, VirtualMachine, VmState,
 };
+use crate::reviewed_versions::{ReviewedProgram, UnreviewedVersion};
 use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::MonotonicTime;
+use crate::version_traits::{VersionTrait, traits_of};
 
 /// Talos does not log how much memory its victim used. A whole control plane fits into this amount.
 const AMPLE_FREE_MEMORY_BYTES: u64 = 4 << 30;
@@ -56,6 +58,9 @@ pub enum ObservedNodeCondition {
     /// Whether etcd has quorum, if that is known.
     EtcdQuorum(bool),
     VipManagedBy(VipProvider),
+    /// Whether the node's Talos or etcd has the trait, if its version is known.
+    Version(VersionTrait, bool),
+    Runs(UnreviewedVersion),
     /// etcd's manifest has `--force-new-cluster`.
     ForcesNewEtcdCluster,
     Kubelet(ServiceState),
@@ -127,6 +132,12 @@ pub(crate) fn observed_node_conditions(view: &ClusterView<'_>, node: &NodeName) 
     }
     if let Some((failure, _)) = view.apiserver_pod_start_failure(node) {
         observed.push(ObservedNodeCondition::ApiserverPodNotStarted(failure.kind));
+    }
+    let talos = services.filter(|_| !view.uses_ssh()).map(|services| (ReviewedProgram::Talos, &services.os_version));
+    let etcd = view.node_probe_data::<EtcdStatus>(node).ok().map(|status| (ReviewedProgram::Etcd, &status.version));
+    for (program, version) in talos.into_iter().chain(etcd) {
+        observed.extend(traits_of(program, version).map(|(name, has)| ObservedNodeCondition::Version(name, has)));
+        observed.extend(program.unreviewed(version).map(ObservedNodeCondition::Runs));
     }
     observed.extend(manager::classify_vip_failure(view));
     observed.extend(view.vip_manager().map(ObservedNodeCondition::VipManagedBy));

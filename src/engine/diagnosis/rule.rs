@@ -73,7 +73,7 @@ pub enum RuleTag {
     RequiresSqlDatastore,
     /// The finding cannot open without a Talos credential or SSH access, although it also uses other probes.
     RequiresNodeAccess,
-    /// Without a source of leader leases, the rule detects an exit but not a hang, so it is listed as not evaluated.
+    /// Without its leader lease, the rule detects an exit but not a hang, so it is listed as not evaluated.
     NeedsLeaseToDetectHang,
     /// The finding is a special case of the named one. Unless its own delays are configured, it uses that finding's
     /// `opens-after`. Both must have the same default.
@@ -91,6 +91,8 @@ pub enum RuleTag {
     Implies(&'static [&'static str]),
     /// The title's subject is defib, although the finding belongs to another layer.
     AboutDefib,
+    /// While the finding is open, defib does not see etcd's disk latency and quota on the node.
+    HidesEtcdDisk,
     /// The finding is the loss of etcd's quorum.
     QuorumLost,
     /// Only a running daemon can observe the condition.

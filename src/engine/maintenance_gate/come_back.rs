@@ -6,9 +6,10 @@ use crate::diagnosis::DiagnosisRule;
 use crate::diagnosis::machine::{consistency, disk_full, swap_enabled};
 use crate::finding::{FindingSubject, RuleVerdict};
 use crate::interface::maintenance_gate::GateOutcome;
-use crate::observation::{BootProblems, CertificateFile, NodeConsistency, NodeName, ProbeKind};
+use crate::observation::{BootProblems, CertificateFile, NodeConsistency, NodeName, NodeServices, ProbeKind};
 use crate::reason::{ReasonMessage, UnknownVerdictReason, reason};
 use crate::state::view::ClusterView;
+use crate::version_traits::VersionTrait;
 
 /// A clause for each problem that one source shows.
 type Problems = Result<Vec<String>, UnknownVerdictReason>;
@@ -38,6 +39,14 @@ pub(super) fn evaluate_checks(view: &ClusterView<'_>, node: &NodeName) -> [(&'st
     if !is_talos {
         configuration.extend([from_rule(&consistency::DIFFERS_RULE), from_boot(|boot| Some(&boot.configuration))]);
     }
+    let configuration = match combine(configuration, reason!("the configuration on the node is what runs")) {
+        // The reboot may be the one that applies them, so this is no reason to refuse it.
+        (GateOutcome::Passed, _) if applies_etcd_settings_at_boot(view, node) => (
+            GateOutcome::NotChecked,
+            reason!("etcd's settings have changed since it started, and it may reject them at this boot"),
+        ),
+        result => result,
+    };
     let swap = || vec![from_rule(&swap_enabled::RULE), from_boot(|boot| Some(&boot.swap))];
     let services = || vec![from_boot(|boot| Some(&boot.services))];
     let certificates = || vec![expired_certificates(view, node), from_rule(&consistency::INVALID_CERTIFICATE_RULE)];
@@ -52,11 +61,17 @@ pub(super) fn evaluate_checks(view: &ClusterView<'_>, node: &NodeName) -> [(&'st
     [
         ("swap", over_ssh(&swap, reason!("no swap that the kubelet rejects"))),
         ("services", over_ssh(&services, reason!("the running services start at boot"))),
-        ("configuration", combine(configuration, reason!("the configuration on the node is what runs"))),
+        ("configuration", configuration),
         ("certificates", over_ssh(&certificates, reason!("the certificate files are valid"))),
         ("images", over_ssh(&images, images_note)),
         ("disk", combine(vec![from_rule(&disk_full::RULE)], reason!("no disk is full"))),
     ]
+}
+
+fn applies_etcd_settings_at_boot(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let restarts_etcd = |services: &NodeServices| VersionTrait::RestartsEtcd.is_in(&services.os_version);
+    view.node_probe_data::<NodeConsistency>(node).is_ok_and(|own| own.has_pending_etcd_settings)
+        && !view.node_probe_data(node).is_ok_and(restarts_etcd)
 }
 
 /// A known problem outweighs a source that is unknown.

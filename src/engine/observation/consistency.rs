@@ -18,6 +18,10 @@ pub struct NodeConsistency {
     pub shared_values: BTreeMap<String, Vec<String>>,
     /// Likewise, by flag: the issuers and the audiences of the service account tokens that the API server accepts.
     pub token_flags: BTreeMap<String, Vec<String>>,
+    /// Talos does not show the values of the API server's flags to defib's role.
+    pub are_flags_hidden: bool,
+    /// On Talos, etcd's settings have changed since it was started.
+    pub has_pending_etcd_settings: bool,
     /// The ID of the key with which the API server signs service account tokens, according to the file.
     pub signing_key_id: Option<String>,
     /// A clause for each certificate that its CA did not sign, or that belongs to another key or node.

@@ -408,6 +408,8 @@ fields! {
     NodeConsistency {
         shared_values: "shared_values",
         token_flags: "token_flags",
+        are_flags_hidden: "flags_hidden" or false,
+        has_pending_etcd_settings: "pending_etcd_settings" or false,
         signing_key_id: "signing_key_id",
         invalid_certificates: "invalid_certificates",
         unapplied_config: "unapplied_config",

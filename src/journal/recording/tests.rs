@@ -230,6 +230,8 @@ fn consistency() -> ProbeData {
         }),
         shared_values: [("ca.crt".to_owned(), vec!["1f".to_owned()])].into(),
         token_flags: [("--api-audiences".to_owned(), vec!["vault".to_owned()])].into(),
+        are_flags_hidden: true,
+        has_pending_etcd_settings: true,
         signing_key_id: Some("a".to_owned()),
         invalid_certificates: vec!["a.crt does not match a.key".to_owned()],
         unapplied_config: vec!["a and b both define etcd".to_owned()],

@@ -123,6 +123,9 @@ impl From<&UnknownVerdictReason> for UnknownReasonJson {
             UnknownVerdictReason::DefibSideFailure { probe, cause } if reason.unconfigured_probe().is_some() => {
                 UnknownReasonJson::ProbeNotConfigured { probe: name(probe), text: Some(cause.to_string()) }
             }
+            UnknownVerdictReason::NotProvided(probe, message) => {
+                UnknownReasonJson::ProbeNotConfigured { probe: name(probe), text: Some(message.to_string()) }
+            }
             UnknownVerdictReason::NoResultYet(probe) => UnknownReasonJson::NotObserved { probe: name(probe) },
             UnknownVerdictReason::Stale { probe, age } => {
                 UnknownReasonJson::Stale { probe: name(probe), age_ms: to_ms(*age), limit_ms: to_ms(probe.max_age()) }

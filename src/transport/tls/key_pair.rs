@@ -25,6 +25,8 @@ pub(super) enum KeyPairError {
     Encrypted,
     /// The key is not supported for TLS. Holds the key type, with its indefinite article.
     Unsupported(String),
+    /// The key is of the type that Talos issues with `--with-pqc`.
+    PostQuantum,
     /// No certificate matches any of the keys.
     Mismatch,
 }
@@ -44,7 +46,7 @@ pub(super) fn match_key_pair(
             }
         };
         let Ok(signing_key) = any_supported_type(&key) else {
-            last_error = KeyPairError::Unsupported(describe_key(key.secret_der()));
+            last_error = classify_unusable_key(key.secret_der());
             continue;
         };
         let leaf_index = {
@@ -95,8 +97,10 @@ const KEY_TYPES: [(&str, &str); 12] = [
 
 const RSA_OID: &str = "1.2.840.113549.1.1.1";
 
-/// Describes the type of a DER key, with its indefinite article.
-fn describe_key(der: &[u8]) -> String {
+/// The three strengths of ML-DSA.
+const ML_DSA_OIDS: [&str; 3] = ["2.16.840.1.101.3.4.3.17", "2.16.840.1.101.3.4.3.18", "2.16.840.1.101.3.4.3.19"];
+
+fn classify_unusable_key(der: &[u8]) -> KeyPairError {
     let (identifiers, inner_key) = match sequence_fields(der).as_slice() {
         // PKCS#8: the algorithm, then the curve, if any.
         [_, algorithm, key, ..] if algorithm.tag() == Tag::Sequence => (object_identifiers(algorithm), key.data),
@@ -109,10 +113,13 @@ fn describe_key(der: &[u8]) -> String {
         && let Some(modulus) = sequence_fields(inner_key).get(1).filter(|field| field.tag() == Tag::Integer)
     {
         let modulus = modulus.data.strip_prefix(&[0]).unwrap_or(modulus.data);
-        return format!("a {}-bit RSA key", modulus.len() * 8);
+        return KeyPairError::Unsupported(format!("a {}-bit RSA key", modulus.len() * 8));
+    }
+    if identifiers.iter().any(|oid| ML_DSA_OIDS.contains(&oid.as_str())) {
+        return KeyPairError::PostQuantum;
     }
     let known = identifiers.iter().rev().find_map(|oid| KEY_TYPES.iter().find(|(known, _)| known == oid));
-    known.map_or("a key of an unknown type", |(_, name)| name).to_owned()
+    KeyPairError::Unsupported(known.map_or("a key of an unknown type", |(_, name)| name).to_owned())
 }
 
 fn sequence_fields(der: &[u8]) -> Vec<Any<'_>> {

@@ -23,13 +23,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::body::Body;
 use tower::{BoxError, ServiceExt};
 
+use super::newer_talos;
+
 pub(super) const PORT: u16 = 50_100;
 /// A gRPC frame with `reboot: true`, no `graceful`, and one partition: `{ label: "EPHEMERAL", wipe: true }`.
 const RESET_EPHEMERAL: &[u8] = b"\0\0\0\0\x11\x10\x01\x1a\x0d\x0a\x09EPHEMERAL\x10\x01";
 /// While the lab has this file, each node claims to run Talos 1.19.
-pub(super) const NEWER_TALOS_FILE: &str = "newer-talos";
+pub(super) const UNREVIEWED_TALOS_FILE: &str = "newer-talos";
+/// While the lab has this file, each node follows the rules in [`newer_talos`].
+pub(super) const TALOS_1_15_FILE: &str = "talos-1.15";
 
-/// Each `Reset` and `Reboot`, such as `Reset cp1`, and each `ServiceStart` on cp3.
+/// Each `Reset` and `Reboot`, such as `Reset cp1`, each `ServiceStart` on cp3, and each rule of Talos 1.15 that
+/// has applied.
 pub(super) type StandInCalls = Arc<Mutex<Vec<String>>>;
 
 /// Listens beside each node's Talos API until the process exits.
@@ -92,8 +97,13 @@ impl StandIn {
         if method == "ServiceStart" && self.node == LabNode::Cp3 {
             self.calls.lock().unwrap().push(format!("{method} {}", self.node));
         }
-        if method == "Version" && self.lab.layout().run_dir().join(NEWER_TALOS_FILE).exists() {
-            return claim_newer_version(talos.oneshot(request.map(Body::new)).await?).await;
+        let has_file = |name| self.lab.layout().run_dir().join(name).exists();
+        if method == "Version" && has_file(UNREVIEWED_TALOS_FILE) {
+            return newer_talos::claim_minor_version(talos.oneshot(request.map(Body::new)).await?, b'9').await;
+        }
+        if ["Version", "ServiceList", "Get"].contains(&method.as_str()) && has_file(TALOS_1_15_FILE) {
+            let record = |rule: &str| self.calls.lock().unwrap().push(format!("{rule} {}", self.node));
+            return newer_talos::answer_as_1_15(&method, talos, request, record).await;
         }
         if method != "Reset" && method != "Reboot" {
             return talos.oneshot(request.map(Body::new)).await;
@@ -134,17 +144,6 @@ impl StandIn {
         }
         self.lab.power_on(self.node).unwrap();
     }
-}
-
-async fn claim_newer_version(response: Response<Body>) -> Result<Response<Body>, BoxError> {
-    let (head, body) = response.into_parts();
-    let body = body.collect().await?;
-    let trailers = body.trailers().cloned();
-    let mut bytes = body.to_bytes().to_vec();
-    let tag = bytes.windows(4).position(|start| start == b"v1.1").unwrap();
-    bytes[tag + 4] = b'9';
-    let body = Full::<hyper::body::Bytes>::from(bytes).with_trailers(async { trailers.map(Ok) });
-    Ok(Response::from_parts(head, Body::new(body)))
 }
 
 fn success() -> Result<Response<Body>, BoxError> {

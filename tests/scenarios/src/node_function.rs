@@ -62,6 +62,8 @@ impl SimNodeFunction {
             }
             ["invalid", text @ ..] => self.consistency.invalid_certificates.push(text.join(" ")),
             ["unapplied", text @ ..] => self.consistency.unapplied_config.push(text.join(" ")),
+            ["flags", "hidden"] => self.consistency.are_flags_hidden = true,
+            ["etcd", "settings", "pending"] => self.consistency.has_pending_etcd_settings = true,
             ["manifest", "written"] => self.consistency.apiserver_manifest_changed_at = Some(wall_clock_at(now)),
             ["uses", used, "of", limit, name @ ..] => {
                 let usage =

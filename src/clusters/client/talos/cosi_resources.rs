@@ -2,15 +2,15 @@
 //!
 //! A resource has a namespace, a type, an ID and a protobuf spec. [`CosiResource`] defines these for each resource that
 //! defib reads. [`CosiReadError`] distinguishes the reasons for a missing resource: it does not exist, defib may
-//! not read it or this Talos version does not know its type, or the machine did not respond. Any role may read these
-//! resources.
+//! not read it or this Talos version does not know its type, or the machine did not respond.
 
 use std::time::Duration;
 
 use defib_engine::observation::{LifecycleStage, ProbeFailure, UnknownStateCause};
 use defib_engine::time::UnixMs;
 use prost::Message;
-use tonic::{Code, Status};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status};
 
 use super::transport::TalosTransport;
 use super::wire::state::state_client::StateClient;
@@ -24,6 +24,13 @@ use crate::client::grpc_connection::classify_grpc_status;
 
 /// Maximum size of a resource. The ones used here take less than a tenth of it.
 const RESOURCE_BYTES_MAX: usize = 256 * 1024;
+
+/// With this header, Talos answers a role below `os:admin` with a sensitive resource whose values are [`REDACTED`],
+/// instead of a denial.
+const ACCEPT_REDACTION: (&str, &str) = ("x-talos-dev-redact", "accept");
+pub(crate) const REDACTED: &str = "REDACTED";
+/// The namespace and the type of the kubelet's view of each static pod.
+pub(crate) const STATIC_POD_STATUS: (&str, &str) = ("k8s", "StaticPodStatuses.kubernetes.talos.dev");
 
 /// A COSI resource type, implemented by the protobuf message of its spec.
 pub trait CosiResource: Message + Default {
@@ -178,10 +185,10 @@ impl TalosClient {
     /// Returns the spec of the resource with this namespace, type and ID, and when it last changed.
     pub(crate) async fn resource_yaml(
         &self,
-        [namespace, type_name, id]: [&str; 3],
+        name: [&str; 3],
         timeout: Duration,
     ) -> Result<(String, UnixMs), ProbeError> {
-        let fetch = |transport| fetch_resource(transport, namespace, type_name, id);
+        let fetch = |transport| fetch_resource(transport, name);
         let resource = self.query_with_transport(timeout, fetch).await?.unwrap_or_default();
         let updated_at = resource.metadata.and_then(|metadata| metadata.updated).unwrap_or_default();
         Ok((resource.spec.unwrap_or_default().yaml_spec, UnixMs(updated_at.seconds.saturating_mul(1_000))))
@@ -205,18 +212,18 @@ pub(super) async fn fetch_resource_spec<R: CosiResource>(
     transport: TalosTransport,
     id: &str,
 ) -> Result<Option<Vec<u8>>, Status> {
-    let resource = fetch_resource(transport, R::NAMESPACE, R::TYPE, id).await?;
+    let resource = fetch_resource(transport, [R::NAMESPACE, R::TYPE, id]).await?;
     Ok(resource.and_then(|resource| resource.spec).map(|spec| spec.proto_spec))
 }
 
-async fn fetch_resource(
+pub(super) async fn fetch_resource(
     transport: TalosTransport,
-    namespace: &str,
-    type_name: &str,
-    id: &str,
+    [namespace, type_name, id]: [&str; 3],
 ) -> Result<Option<Resource>, Status> {
     let mut client = StateClient::new(transport).max_decoding_message_size(RESOURCE_BYTES_MAX);
     let request = GetRequest { namespace: namespace.to_owned(), r#type: type_name.to_owned(), id: id.to_owned() };
+    let mut request = Request::new(request);
+    request.metadata_mut().insert(ACCEPT_REDACTION.0, MetadataValue::from_static(ACCEPT_REDACTION.1));
     Ok(client.get(request).await?.into_inner().resource)
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use defib_engine::observation::UnknownStateCause;
+use defib_engine::version_traits::VersionTrait;
 
 use super::{ProbeError, TalosClient, sanitize_server_text, single_reply_message, wire};
 
@@ -28,7 +29,7 @@ impl TalosClient {
         single_reply_message(list, |message| message.metadata.as_ref())?;
         let status =
             single_reply_message(status, |message| message.metadata.as_ref())?.member_status.unwrap_or_default();
-        if has_linearizable_member_list(&status.protocol_version) {
+        if VersionTrait::LinearizableMemberList.is_in(&status.protocol_version) {
             return Ok(());
         }
         let version = sanitize_server_text(&status.protocol_version);
@@ -36,26 +37,5 @@ impl TalosClient {
             "cannot check quorum through Talos because etcd {version:?} lists its members without contacting the leader"
         );
         Err(ProbeError::ServerStateUnknown(UnknownStateCause::LocalError(reason)))
-    }
-}
-
-/// Returns whether this etcd version (3.5 or later) confirms leadership before it lists its members.
-fn has_linearizable_member_list(version: &str) -> bool {
-    let mut numbers = version.split('.').map(str::parse::<u32>);
-    matches!((numbers.next(), numbers.next()), (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (3, 5))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn member_list_is_not_linearizable_before_3_5_or_for_unknown_version() {
-        for version in ["3.5.0", "3.6.16", "3.10.1", "4.0.0"] {
-            assert!(has_linearizable_member_list(version), "{version}");
-        }
-        for version in ["3.4.27", "2.3.8", "", "3", "three.five"] {
-            assert!(!has_linearizable_member_list(version), "{version}");
-        }
     }
 }

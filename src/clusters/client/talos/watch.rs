@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use tonic::{Status, Streaming};
 
-use super::cosi_resources::{CosiResource, HostnameStatus, LocalMember, MachineStatus, NodeAddresses, ServiceStatus};
+use super::cosi_resources::{
+    CosiResource, HostnameStatus, LocalMember, MachineStatus, NodeAddresses, STATIC_POD_STATUS, ServiceStatus,
+};
 use super::logs::{MIN_BYTES_CHARGED_PER_CHUNK, service_log_request};
 use super::transport::TalosTransport;
 use super::wire::state::state_client::StateClient;
@@ -26,7 +28,7 @@ const FLOOD_WINDOW: Duration = Duration::from_secs(60);
 /// The rest of a longer line is dropped.
 const LINE_BYTES_MAX: usize = 2 * 1024;
 
-/// What can be watched on Talos 1.9 to 1.14, with the role `os:reader`.
+/// What can be watched on Talos 1.9 to 1.15, with the role `os:reader`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TalosWatchSource {
     /// Which services run, and their health. A service in any other state has no such resource.
@@ -71,7 +73,7 @@ async fn follow_source(
 ) -> Result<(), Status> {
     let (namespace, kind) = match source {
         TalosWatchSource::Services => (ServiceStatus::NAMESPACE, ServiceStatus::TYPE),
-        TalosWatchSource::StaticPods => ("k8s", "StaticPodStatuses.kubernetes.talos.dev"),
+        TalosWatchSource::StaticPods => STATIC_POD_STATUS,
         TalosWatchSource::LifecycleStage => (MachineStatus::NAMESPACE, MachineStatus::TYPE),
         TalosWatchSource::HostName => (HostnameStatus::NAMESPACE, HostnameStatus::TYPE),
         TalosWatchSource::Addresses => (NodeAddresses::NAMESPACE, NodeAddresses::TYPE),

@@ -19,7 +19,7 @@ use defib_system::timeout_clock::StallExcludingInstant;
 use defib_transport::ProbeError;
 
 use crate::client::talos::TalosClient;
-use crate::client::talos::cosi_resources::CosiReadError;
+use crate::client::talos::cosi_resources::{CosiReadError, STATIC_POD_STATUS};
 use crate::node_driver::component_report::{RawReport, largest_consumers, summarize_config};
 
 const LOG_LINES: u16 = 600;
@@ -107,7 +107,7 @@ impl ReportReader<'_> {
             }
             self.raw.logs.push((program, log));
             if let Some(exited) = instances.into_iter().find(|container| !container.is_running) {
-                let resource = ["k8s", "StaticPodStatuses.kubernetes.talos.dev", &exited.pod];
+                let resource = [STATIC_POD_STATUS.0, STATIC_POD_STATUS.1, &exited.pod];
                 let (status, _) =
                     self.send(self.client.resource_yaml(resource, REQUEST_TIMEOUT)).await.unwrap_or_default();
                 self.raw.terminations.extend(parse_terminations(program, &status, self.now));

@@ -21,14 +21,17 @@ const OUTBOUND_REQUESTS: &str = "rest_client_requests_total";
 const AUTHORIZATIONS: &str = "authorization_attempts_total";
 const START_TIME: &str = "process_start_time_seconds";
 const STORED_OBJECTS: &str = "apiserver_storage_objects";
+/// The same, with the group in a label of its own. Kubernetes 1.34 to 1.36 report both.
+const RESOURCE_OBJECTS: &str = "apiserver_resource_objects";
 const DATASTORE_SECONDS: &str = "etcd_request_duration_seconds_sum";
 const DATASTORE_CALLS: &str = "etcd_request_duration_seconds_count";
 /// The metrics about the datastore come first in [`METRIC_NAMES`].
 pub(super) const DATASTORE_METRIC_COUNT: usize = 2;
-pub(super) static METRIC_NAMES: [&str; 12] = [
+pub(super) static METRIC_NAMES: [&str; 13] = [
     DATASTORE_SECONDS,
     DATASTORE_CALLS,
     STORED_OBJECTS,
+    RESOURCE_OBJECTS,
     REQUESTS,
     REQUEST_SECONDS,
     TIMED_REQUESTS,
@@ -82,8 +85,10 @@ impl Scrape {
                     if sample.name == DATASTORE_CALLS { [0, count] } else { [(sample.value * 1_000.0) as u64, 0] };
                 self.reading.add(CounterKey::Reported(CounterKind::DatastoreTime, String::new()), values);
             }
-            STORED_OBJECTS => {
-                let counts = self.largest_resources.drain(..).chain([(label("resource").into_owned(), count)]);
+            STORED_OBJECTS | RESOURCE_OBJECTS => {
+                let name = format!("{}.{}", label("resource"), label("group")).trim_end_matches('.').to_owned();
+                self.largest_resources.retain(|(known, _)| *known != name);
+                let counts = self.largest_resources.drain(..).chain([(name, count)]);
                 let largest = largest_consumers(ConsumedResource::EtcdObjects, counts);
                 self.largest_resources.extend(largest.into_iter().flat_map(|consumers| consumers.largest));
             }
@@ -273,6 +278,17 @@ mod tests {
             format!(r#"{WEBHOOK_REJECTIONS}{{error_type="no_error",name="policy"}} N"#),
         ];
         assert_eq!(abnormal_increases(&lines), []);
+    }
+
+    #[test]
+    fn objects_count_once_under_either_name_of_the_metric() {
+        let mut scrape = Scrape::new();
+        let text = format!(
+            "{RESOURCE_OBJECTS}{{group=\"\",resource=\"pods\"}} 9\n{RESOURCE_OBJECTS}{{group=\"batch\",resource=\"jobs\"}} \
+             7\n{STORED_OBJECTS}{{resource=\"jobs.batch\"}} 7\n"
+        );
+        MetricsScanner::new(&METRIC_NAMES).feed(text.as_bytes(), |sample| scrape.add(&sample));
+        assert_eq!(scrape.largest_resources, [("pods".to_owned(), 9), ("jobs.batch".to_owned(), 7)]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use crate::cli::credentials::privileges;
 use crate::cli::daemon_client::DaemonClient;
+use crate::cli::discovered_config::is_discovered;
 use crate::cli::print_error;
 use crate::daemon::HostNameMapper;
 use crate::daemon::observing_engine::{ObservingEngine, PROBE_QUEUE_CAPACITY, Probe};
@@ -229,11 +230,14 @@ impl ClusterChecker<'_> {
             let is_unneeded = prerequisite == ProbeConfigPrerequisite::EtcdCredential && !cluster.has_etcd();
             is_unneeded || cluster.meets_probe_prerequisite(prerequisite)
         });
+        let configured = engine_settings_from_config::to_monitored_cluster_info(cluster, self.has_multiple_clusters);
+        let without_kubeconfig = || is_discovered(self.config).then(Default::default);
         let cluster_info = MonitoredClusterInfo {
+            discovered_from: configured.discovered_from.clone().or_else(without_kubeconfig),
             allowed_playbooks: self.settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect(),
             playbooks: PlaybookCatalog::new(&self.settings.playbooks),
             custom_advice: self.config.custom_advice.clone(),
-            ..engine_settings_from_config::to_monitored_cluster_info(cluster, self.has_multiple_clusters)
+            ..configured
         };
         Some(api::build_check_report(
             cluster_info.with_operating_mode(self.config.mode),

@@ -70,7 +70,8 @@ pub(super) fn run(args: &InitArgs, mut draft: ConfigDraft) -> Result<CliExit, Cl
     write_schema(&args.output);
     print_line(&format!("Wrote {}.", args.output.display()));
     if is_admin {
-        print_line("To let the daemon also test tokens and scheduling, run this with an admin kubeconfig:");
+        print_line("To let defib read nodes and leases, and test tokens and scheduling, run with an admin kubeconfig:");
+        print_line(&format!("  {} credentials rbac | kubectl apply -f -", program_name()));
         print_line(&format!("  {} --config {} credentials job-checks", program_name(), shell_quote(&args.output)));
     }
     Ok(super::finish::finish_setup(args, &draft.choices))

@@ -233,8 +233,13 @@ impl TalosExecution<'_> {
 
     fn serving_status(&self, planned: &PlannedNode) -> Result<EtcdStatus> {
         let node = self.access.node(planned);
-        match node.member_status(&node.member_files()?) {
+        let files = node.member_files()?;
+        match node.member_status(&files) {
             (Some(status), true) => Ok(status),
+            _ if files.service != ServiceState::Running && !files.service_message.is_empty() => {
+                Err(VerificationFailure::NotStarted { node: planned.name.clone(), report: files.service_message }
+                    .into())
+            }
             _ => Err(VerificationFailure::NotServing(planned.name.clone()).into()),
         }
     }

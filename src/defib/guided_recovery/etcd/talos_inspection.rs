@@ -19,7 +19,8 @@ use defib_clusters::guided_recovery::etcd_node_state::{
 };
 use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::{EtcdStatus, ServiceState, is_same_hostname};
-use defib_engine::reviewed_versions::{ReviewedProgram, parse_major_and_minor};
+use defib_engine::reviewed_versions::ReviewedProgram;
+use defib_engine::version_traits::VersionTrait;
 use defib_system::clock::Clock;
 use defib_transport::ProbeError;
 use defib_transport::credential_cache::CredentialCache;
@@ -76,6 +77,8 @@ pub(super) struct TalosNode<'a> {
 /// The state of Talos's etcd service, and the content of its data directory.
 pub(super) struct MemberFiles {
     pub(super) service: ServiceState,
+    /// Talos's last message about the service. A restore that Talos could not carry out shows only here.
+    pub(super) service_message: String,
     pub(super) entries: Vec<DirectoryEntry>,
 }
 
@@ -92,7 +95,9 @@ impl TalosNode<'_> {
         let services = self.call(self.client.services(CALL_TIMEOUT))?;
         let has_dir = self.list("/var/lib", 1)?.iter().any(|entry| entry.path == DATA_DIR);
         let entries = if has_dir { self.list(DATA_DIR, 3)? } else { Vec::new() };
-        Ok(MemberFiles { service: services.etcd().map_or(ServiceState::Waiting, |service| service.state), entries })
+        let service = services.etcd().map_or(ServiceState::Waiting, |service| service.state);
+        let service_message = services.etcd().map(|etcd| etcd.last_event_message.clone()).unwrap_or_default();
+        Ok(MemberFiles { service, service_message, entries })
     }
 
     /// Checks Talos, and etcd if it runs. A stopped etcd's version is in its database.
@@ -315,7 +320,7 @@ impl AdminTalosAccess<'_> {
 
 /// etcd 3.5 may never store a promotion, so there a stored learner that has started counts as a voter.
 fn listed_members(stored: Vec<StoredMember>, etcd_version: &str) -> Vec<ListedMember> {
-    let stores_promotions = parse_major_and_minor(etcd_version) >= Some((3, 6));
+    let stores_promotions = VersionTrait::StoresPromotions.is_in(etcd_version);
     let to_member = |StoredMember { id, name, peer_urls, is_learner }| ListedMember {
         is_learner: is_learner && (stores_promotions || name.is_empty()),
         id,

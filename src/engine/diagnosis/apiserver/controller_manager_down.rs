@@ -12,7 +12,9 @@ use std::time::Duration;
 use super::mirror_pods::{control_plane_objects, current_mirror_pods, describe_pod, lookup_control_plane_objects};
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
-use crate::observation::{CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, ProbeKind};
+use crate::observation::{
+    CONTROLLER_MANAGER_POD_NAME, LeaderElectionLeases, MirrorPod, NodeName, ProbeKind, SCHEDULER_POD_NAME,
+};
 use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::HumanDuration;
@@ -82,6 +84,20 @@ fn lease_reports<'a>(view: &ClusterView<'a>) -> Vec<&'a LeaderElectionLeases> {
             view.nodes().iter().filter_map(|node| view.node_probe_data::<LeaderElectionLeases>(node).ok()).collect()
         }
     }
+}
+
+/// Says why defib cannot tell whether the scheduler or the controller manager works, if that is for lack of a lease.
+pub(crate) fn missing_lease_reason(view: &ClusterView<'_>, component: Component) -> Option<UnknownVerdictReason> {
+    let probes = [ProbeKind::LeaderLeasesFromEtcd, ProbeKind::ControlPlaneObjects];
+    let Some(probe) = probes.into_iter().find(|kind| view.settings.enabled_probes.contains(kind)) else {
+        return Some(UnknownVerdictReason::NotConfigured(ProbeKind::LeaderLeasesFromEtcd));
+    };
+    let name = if component == Component::Scheduler { SCHEDULER_POD_NAME } else { CONTROLLER_MANAGER_POD_NAME };
+    let has_lease = lease_reports(view).iter().map(|leases| leases.renewal_age(name).is_some()).max()?;
+    let reason = || reason!("{service} has no leader lease, so it may be disabled", service = name);
+    // Until the API works, neither can have taken one.
+    let is_api_up = || view.apiserver_nodes().any(|node| view.is_apiserver_ready(node));
+    (!has_lease && is_api_up()).then(|| UnknownVerdictReason::NotProvided(probe, reason()))
 }
 
 fn is_lease_renewed(view: &ClusterView<'_>, name: &str) -> bool {

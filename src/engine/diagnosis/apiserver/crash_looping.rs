@@ -14,7 +14,7 @@ use crate::finding::threshold::{Threshold, ThresholdUnit};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{APISERVER_POD_NAME, NodeName, ProbeKind, is_apiserver_running};
 use crate::reason::reason;
-use crate::state::view::ClusterView;
+use crate::state::view::{ClusterView, ProbeLookup};
 use crate::time::HumanDuration;
 use crate::time::debounce::DebounceTiming;
 
@@ -69,6 +69,9 @@ fn assess(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> Ru
     let lookup = view.lookup_node_probe(node, ProbeKind::Apiserver);
     if lookup.has_target_process_responded() {
         return RuleVerdict::ConditionAbsent;
+    }
+    if matches!(lookup, ProbeLookup::NotConfigured) {
+        return RuleVerdict::Unknown(lookup.missing_data_reason(ProbeKind::Apiserver));
     }
     if lookup.failure().is_none_or(|failure| !failure.proves_machine_up()) {
         return RuleVerdict::Unknown(reason!("defib cannot reach this node's API server").into());

@@ -1,8 +1,7 @@
 //! A member that responds, but whose metrics cannot be read: defib cannot see its disk, its heartbeats and its free
 //! space.
 //!
-//! Talos 1.13 and earlier serve the metrics on etcd's client port. Later versions use a separate port, which
-//! `etcd-metrics` names in the configuration. If the configuration does not ask for metrics, this rule reports nothing.
+//! If the configuration does not ask for metrics, this rule reports nothing.
 
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{RuleVerdict, Severity};
@@ -19,7 +18,7 @@ pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     component: Component::EtcdMember,
     failure_mode: FailureMode::UnrelatedToOtherFindings,
     severity: Severity::Advice,
-    tags: &[RuleTag::AboutDefib],
+    tags: &[RuleTag::AboutDefib, RuleTag::HidesEtcdDisk],
     probe_kinds: &[ProbeKind::EtcdMetrics, ProbeKind::EtcdStatus],
     debounce_timing: DebounceTiming::open_after_ms(60_000).close_after_ms(10_000),
     thresholds: &[],

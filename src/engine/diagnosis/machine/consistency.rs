@@ -8,7 +8,7 @@ use crate::diagnosis::replica_comparison::{absent_unless_peer_unknown, nodes_out
 use crate::diagnosis::{Assessor, Component, DiagnosisRule, FailureMode, RuleTag};
 use crate::finding::{NodeImpact, RuleVerdict, Severity};
 use crate::observation::{Job, MachineIdentity, NodeConsistency, NodeName, ProbeKind, ServiceAccountKeys};
-use crate::reason::join_with_and;
+use crate::reason::{UnknownVerdictReason, join_with_and, reason};
 use crate::state::view::ClusterView;
 use crate::time::debounce::DebounceTiming;
 
@@ -84,7 +84,7 @@ pub(crate) static TOKEN_FLAGS_RULE: DiagnosisRule = DiagnosisRule {
     probe_kinds: &[ProbeKind::NodeConsistency],
     debounce_timing: DEBOUNCE_TIMING,
     thresholds: &[],
-    assessor: Assessor::Node(|view, node, was_open| compare_nodes(view, node, |own| &own.token_flags, was_open)),
+    assessor: Assessor::Node(assess_token_flags),
 };
 
 pub(crate) static INVALID_CERTIFICATE_RULE: DiagnosisRule = DiagnosisRule {
@@ -131,6 +131,15 @@ pub(super) fn with_consistency(
     assess: impl FnOnce(&NodeConsistency) -> RuleVerdict,
 ) -> RuleVerdict {
     view.node_probe_data::<NodeConsistency>(node).map_or_else(RuleVerdict::Unknown, assess)
+}
+
+fn assess_token_flags(view: &ClusterView<'_>, node: &NodeName, finding_was_open: bool) -> RuleVerdict {
+    // An open finding would never close. The test of the tokens replaces it.
+    if !finding_was_open && view.node_probe_data::<NodeConsistency>(node).is_ok_and(|own| own.are_flags_hidden) {
+        let reason = reason!("Talos shows the API server's flags only to `os:admin`");
+        return RuleVerdict::Unknown(UnknownVerdictReason::NotProvided(ProbeKind::NodeConsistency, reason));
+    }
+    compare_nodes(view, node, |own| &own.token_flags, finding_was_open)
 }
 
 fn compare_nodes(

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use defib_engine::diagnosis::{self, Component, DiagnosisRule, OutageImpact};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, ObservedNodeCondition, OutageImpact, RuleTag};
 use defib_engine::finding::{FindingKey, NodeImpact, Severity, StackLayer, Standing};
 use defib_engine::interface::settings::Datastore;
 use defib_engine::interface::status::{ClusterStatus, Finding, UnevaluatedFinding};
@@ -126,7 +126,25 @@ fn monitoring_gaps(status: &ClusterStatus) -> Vec<String> {
         let nodes = status.nodes_with_unknown_server(layer);
         (!nodes.is_empty()).then(|| format!("The state of {program} on {} is unknown.", join_with_and(&nodes)))
     });
-    unconfigured.chain(unknown).collect()
+    let hides_disk =
+        |key: &FindingKey| diagnosis::find_rule(key.rule_name).is_some_and(|rule| rule.has_tag(RuleTag::HidesEtcdDisk));
+    let keys = status.findings.iter().map(|finding| &finding.key).filter(|key| hides_disk(key));
+    let blind = Vec::from_iter(keys.filter_map(|key| key.subject.node()));
+    let blind = (!blind.is_empty())
+        .then(|| format!("etcd's disk latency and quota are not monitored on {}.", join_with_and(&blind)));
+    unconfigured.chain(unknown).chain(blind).chain(describe_newer_version(status)).collect()
+}
+
+/// Names only the first node, because the others follow in the same upgrade.
+fn describe_newer_version(status: &ClusterStatus) -> Option<String> {
+    status.node_metrics.iter().find_map(|(node, metrics)| {
+        metrics.observed_node_conditions.iter().find_map(|condition| match condition {
+            ObservedNodeCondition::Runs(version) => {
+                Some(format!("{node} runs a version that defib does not know yet: {version}."))
+            }
+            _ => None,
+        })
+    })
 }
 
 /// What one more failure would mean, as far as that is known.

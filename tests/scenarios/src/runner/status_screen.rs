@@ -74,7 +74,14 @@ impl ScenarioRunner {
         let answers = status.map(|status| defib_presentation::api::PreflightJson::for_all_nodes(&self.cluster, status));
         let Some(gate) = answers.iter().flatten().next() else { return Vec::new() };
         let downtime = if gate.causes_downtime { ", with downtime" } else { "" };
-        let problems = gate.problems().map(|check| format!("|   {:?} {}: {}", check.result, check.check, check.text));
+        // Talos leaves the other checks out on every node.
+        let remarks = gate.may_go_down.iter().chain(&gate.will_come_back).filter(|check| {
+            check.result == api::PreflightResult::NotChecked && ["vip", "configuration"].contains(&check.check.as_str())
+        });
+        let problems = gate
+            .problems()
+            .chain(remarks)
+            .map(|check| format!("|   {:?} {}: {}", check.result, check.check, check.text));
         [format!("| {:?}{downtime}", gate.answer)].into_iter().chain(problems).collect()
     }
 

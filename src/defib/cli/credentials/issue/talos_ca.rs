@@ -19,10 +19,11 @@ pub(super) struct ClusterCaKeyPairs {
 /// Where a CA may be: the document's `kind` if it has one, and the YAML path.
 type CaLocation = (Option<&'static str>, &'static [&'static str]);
 
-/// The secrets bundle, the machine configuration, and a separate document (since Talos 1.14).
+/// The secrets bundle, the machine configuration, and a separate document.
 const KUBERNETES_CA_LOCATIONS: [CaLocation; 3] =
     [(None, &["certs", "k8s"]), (None, &["cluster", "ca"]), (Some("KubeAPIServerCAConfig"), &["issuingCA"])];
-const ETCD_CA_LOCATIONS: [CaLocation; 2] = [(None, &["certs", "etcd"]), (None, &["cluster", "etcd", "ca"])];
+const ETCD_CA_LOCATIONS: [CaLocation; 3] =
+    [(None, &["certs", "etcd"]), (None, &["cluster", "etcd", "ca"]), (Some("EtcdCAConfig"), &["issuingCA"])];
 /// Where a node's root secrets have the CA of Kubernetes, and that of etcd.
 const ROOT_SECRET_LOCATIONS: [CaLocation; 2] = [(None, &["issuingCA"]), (None, &["etcdCA"])];
 
