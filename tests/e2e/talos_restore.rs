@@ -202,8 +202,9 @@ pub(crate) fn works_with_talos_1_15_rules(e2e: &E2eContext) {
         is_old_cluster_down.store(true, Ordering::SeqCst);
         restore.assert_exits("", Confirms, 0, "✓ etcd is healthy on cp1, cp2 and cp3")
     });
-    let calls = restore.take_stand_in_calls();
-    assert_eq!(calls[..6], ["Joining cp1", "Joining cp2", "Joining cp3", "Reset cp1", "Reset cp2", "Reset cp3"]);
+    let mut calls = restore.take_stand_in_calls();
+    calls.retain(|call| call != "ServiceStart cp3");
+    assert_eq!(calls, ["Joining cp1", "Joining cp2", "Joining cp3", "Reset cp1", "Reset cp2", "Reset cp3"]);
 }
 
 pub(crate) fn from_backup(e2e: &E2eContext) {

@@ -27,6 +27,18 @@ struct Fields {
     third: Vec<Vec<u8>>,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct MountStat {
+    #[prost(string, tag = "1")]
+    filesystem: String,
+    #[prost(uint64, tag = "2")]
+    size: u64,
+    #[prost(uint64, tag = "3")]
+    available: u64,
+    #[prost(string, tag = "4")]
+    mounted_on: String,
+}
+
 fn fields(message: &[u8]) -> Fields {
     Fields::decode(message).unwrap()
 }
@@ -59,6 +71,7 @@ pub(super) async fn answer_as_1_15(
     let response = talos.oneshot(Request::from_parts(head, Body::new(Full::new(body)))).await?;
     match (method, &resource_type[..]) {
         ("Version", _) => claim_minor_version(response, b'5').await,
+        ("Mounts", _) => rewrite(response, |_| half_full_disk()).await,
         ("ServiceList", _) => rewrite(response, |list| without_unstarted_etcd(&list)).await,
         (_, b"StaticPods.kubernetes.talos.dev") if !accepts_redaction => {
             Ok(Status::new(Code::PermissionDenied, "not authorized").into_http())
@@ -90,7 +103,7 @@ pub(super) async fn answer_as_1_15(
 /// Returns the phase that the state of this service stands for, if it is etcd.
 fn phase_of(service: &[u8]) -> Option<&'static [u8]> {
     let Fields { first: id, second: state, third: events } = fields(service);
-    let has_run = || events.concat().windows(7).any(|word| word == b"Running");
+    let has_run = || String::from_utf8_lossy(&events.concat()).contains("Started task");
     (id.concat() == b"etcd").then(|| match &state.concat()[..] {
         b"Preparing" if !has_run() => JOINING,
         _ if !has_run() => PREPARING,
@@ -107,6 +120,14 @@ fn without_unstarted_etcd(response: &[u8]) -> Vec<u8> {
     let mut list = fields(&fields(response).first.concat());
     list.second.retain(|service| phase_of(service).is_none_or(|phase| phase == MEMBER));
     Fields { first: vec![list.encode_to_vec()], ..Fields::default() }.encode_to_vec()
+}
+
+/// The nodes are in memory, and `preflight` cannot say yes for a node without a disk.
+fn half_full_disk() -> Vec<u8> {
+    let disk =
+        MountStat { filesystem: "/dev/sda4".into(), size: 64 << 30, available: 32 << 30, mounted_on: "/var".into() };
+    let mounts = Fields { second: vec![disk.encode_to_vec()], ..Fields::default() };
+    Fields { first: vec![mounts.encode_to_vec()], ..Fields::default() }.encode_to_vec()
 }
 
 fn redact_flags(response: &[u8]) -> Vec<u8> {

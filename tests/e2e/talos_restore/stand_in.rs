@@ -101,7 +101,7 @@ impl StandIn {
         if method == "Version" && has_file(UNREVIEWED_TALOS_FILE) {
             return newer_talos::claim_minor_version(talos.oneshot(request.map(Body::new)).await?, b'9').await;
         }
-        if ["Version", "ServiceList", "Get"].contains(&method.as_str()) && has_file(TALOS_1_15_FILE) {
+        if ["Version", "ServiceList", "Mounts", "Get"].contains(&method.as_str()) && has_file(TALOS_1_15_FILE) {
             let record = |rule: &str| self.calls.lock().unwrap().push(format!("{rule} {}", self.node));
             return newer_talos::answer_as_1_15(&method, talos, request, record).await;
         }
