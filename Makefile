@@ -232,7 +232,8 @@ kube-vip: lab-programs ## test the repairs with real kube-vip (KUBE_VIP=FILE nam
 	$(if $(KUBE_VIP),$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 kube_vip::$(ONLY),@echo "NOT RUN: it needs KUBE_VIP=FILE")
 
 backups: lab-programs ## test backups with failures and 2 GB, and restores on real Talos; takes half an hour and requires micromamba
-	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 backups:: talos_restore::
+	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 backups::
+	$(OPTIMIZED_E2E_TESTS) --include-ignored --test-threads 1 talos_restore::
 
 etcd-versions: lab-programs ## test health, quorum loss, NOSPACE and snapshots on etcd 3.5 and 3.7
 	$(OPTIMIZED_E2E_TESTS) --ignored --test-threads 1 etcd_versions::
@@ -245,7 +246,8 @@ NEWEST_FAULTS := apiserver-unknown-flag apiserver-missing-etcd-key audit-volume-
 newest-versions: export DEFIB_LAB_KUBERNETES := 1.37.2
 newest-versions: lab-programs ## check against Talos 1.15's library, and run a restore and twenty faults on Kubernetes 1.37 with etcd 3.7
 	@deploy/setup.sh kubeadm
-	$(OPTIMIZED_E2E_TESTS) --ignored --test-threads 1 talos_library:: kubeadm::reports_recovery_after_restore
+	$(OPTIMIZED_E2E_TESTS) --ignored --test-threads 1 talos_library::
+	$(OPTIMIZED_E2E_TESTS) --ignored kubeadm::reports_recovery_after_restore
 	@$(MAKE) faults ONLY="$(addprefix kubeadm/,$(NEWEST_FAULTS))"
 
 KILLS ?= 1000
