@@ -49,7 +49,11 @@ fn validate(sandbox: &CommandSandbox, args: &[String]) -> Result<(), String> {
     if let Some(url) = args.iter().find(|arg| has_bare_ipv6_host(arg)) {
         return Err(format!("{url}: an IPv6 address in a URL needs brackets"));
     }
-    let (code, output) = sandbox.run(args);
+    // This talosctl predates the document, so it checks the rest of the command. `talos_library` in `tests/e2e` checks
+    // the patch.
+    let known_patch =
+        |arg: &String| if arg.contains("kind: KubeAPIServerConfig") { "{machine: {}}".into() } else { arg.clone() };
+    let (code, output) = sandbox.run(&Vec::from_iter(args.iter().map(known_patch)));
     let failed_to_connect = CONNECTION_ERRORS
         .iter()
         .filter(|(name, _)| *name == program)
@@ -129,6 +133,7 @@ fn deliberately_wrong_commands_fail() {
     let others = [
         "talosctl -n 127.0.0.1 logs etcd --last 5",
         "talosctl -n 127.0.0.1 etcd defragment",
+        "talosctl etcd defragment --help",
         "kubectl -s https://::1:6443 get nodes",
         "kubeadm certs renew all --every",
         "crictl logs --last 50 1",

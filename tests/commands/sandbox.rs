@@ -70,7 +70,9 @@ impl CommandSandbox {
             LONG_RUNNING_PROGRAM_MARKERS.iter().find(|(program, _)| *program == args[0]).map(|(_, marker)| *marker);
         let (code, output) = self.run_in_namespaces("copy", &args, success_marker);
         // Some binaries print their help for an unknown command, and exit with 0.
-        (if code == 0 && args[0] != "defib" && output.contains("Usage:") { 2 } else { code }, output)
+        let is_own_help =
+            args.join(" ").strip_suffix(" --help").is_some_and(|name| output.contains(&format!("Usage:\n  {name} ")));
+        (if code == 0 && args[0] != "defib" && output.contains("Usage:") && !is_own_help { 2 } else { code }, output)
     }
 
     /// `files_mode` is `keep` to preserve the command's changes to the sandbox files, or `copy` to discard them.

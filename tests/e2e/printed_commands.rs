@@ -9,7 +9,7 @@ use defib_engine::diagnosis::{self, ClusterEnvironment};
 use defib_lab::LabNode;
 use defib_lab::layout::VIP;
 
-use crate::support::E2eContext;
+use crate::support::{DEFIB_BIN, E2eContext};
 use crate::talos_client::{TALOS_CALL_TIMEOUT, talos_client};
 
 /// On real Talos. Its containers have no time server, no scheduler and no watchdog.
@@ -76,6 +76,8 @@ fn run_commands(e2e: &E2eContext, environment: ClusterEnvironment, should_run: i
         step.replace("ADDRESS", &node_addresses[0])
             .replace("OTHER", &node_addresses[1])
             .replace("-k ID", &container_flag)
+            // That step asks for an admin's talosconfig.
+            .replace(" get machineconfig", " --context admin get machineconfig")
     };
     let steps: Vec<String> = diagnosis::ALL_RULES
         .iter()
@@ -90,10 +92,12 @@ fn run_commands(e2e: &E2eContext, environment: ClusterEnvironment, should_run: i
         .collect();
     assert!(lines.len() > 5, "{lines:?}");
     let clients = defib_lab::provide_kubernetes_and_etcd_clis(&|_| {}).unwrap();
-    let dirs: Vec<_> = clients.iter().map(|client| client.path.with_file_name("").display().to_string()).collect();
+    let programs = clients.iter().map(|client| client.path.as_path()).chain([Path::new(DEFIB_BIN)]);
+    let dirs: Vec<_> = programs.map(|program| program.with_file_name("").display().to_string()).collect();
+    let work_dir = tempfile::tempdir().unwrap();
     for line in lines {
         let mut shell = e2e.lab.command_on_defib_host(Path::new("/bin/bash")).unwrap();
-        shell.args(["-o", "pipefail", "-c", line]);
+        shell.args(["-o", "pipefail", "-c", line]).current_dir(&work_dir);
         shell.env("PATH", format!("{}:{}:/usr/bin:/bin", dirs.join(":"), layout.binary_symlink("").display()));
         shell.envs([
             ("TALOSCONFIG", layout.talosconfig_file()),
